@@ -12,12 +12,12 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Maximum number of free buffers of each size that a thread keeps. More are in use at the same
-/// time only while connections are blocked.
-const MAX_FREE: usize = 32;
+/// Maximum number of bytes that a thread keeps in free buffers of each size. More are in use at the
+/// same time only while connections are blocked.
+const MAX_FREE_BYTES: usize = 1 << 20;
 
 thread_local! {
-    static FREE: RefCell<[Vec<Vec<u8>>; 2]> = RefCell::default();
+    static FREE: RefCell<[Vec<Vec<u8>>; 3]> = RefCell::default();
 }
 
 /// The length of a buffer.
@@ -26,8 +26,10 @@ pub(crate) enum Size {
     /// As much as one TLS record can carry.
     #[default]
     Small,
-    /// For connections that move bulk data: fewer system calls. Larger ones bring little.
+    /// As much as one datagram can carry.
     Large,
+    /// For connections that move bulk data: fewer system calls and wake-ups.
+    Bulk,
 }
 
 impl Size {
@@ -35,16 +37,19 @@ impl Size {
         match self {
             Self::Small => 16 * 1024,
             Self::Large => 64 * 1024,
+            Self::Bulk => 256 * 1024,
         }
     }
 
+    /// The smallest size for `len` bytes, or the largest one.
+    pub(crate) fn fitting(len: usize) -> Self {
+        let mut sizes = [Self::Small, Self::Large].into_iter();
+        sizes.find(|size| len <= size.bytes()).unwrap_or(Self::Bulk)
+    }
+
     /// The size for the next read, after one that received `len` bytes.
-    pub(crate) fn after(self, len: usize) -> Self {
-        if len >= Self::Small.bytes() / 2 {
-            Self::Large
-        } else {
-            Self::Small
-        }
+    pub(crate) fn after(len: usize) -> Self {
+        Self::fitting(2 * len)
     }
 }
 
@@ -86,7 +91,7 @@ impl Drop for Buffer {
         // Fails only while the thread ends: then the memory is simply released.
         let _ = FREE.try_with(|free| {
             let free = &mut free.borrow_mut()[self.size as usize];
-            if free.len() < MAX_FREE {
+            if free.len() < MAX_FREE_BYTES / self.size.bytes() {
                 free.push(bytes);
             }
         });
@@ -136,7 +141,7 @@ impl AsyncRead for ReadAhead {
             let mut free = ReadBuf::new(&mut buffer);
             ready!(Pin::new(&mut this.socket).poll_read(cx, &mut free))?;
             let len = free.filled().len();
-            this.size = this.size.after(len);
+            this.size = Size::after(len);
             this.received = Some((buffer, 0..len));
         }
         if let Some((buffer, left)) = &mut this.received {

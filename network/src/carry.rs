@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::buffer::{Buffer, Size};
@@ -46,7 +46,7 @@ pub(crate) async fn carry<L>(
     moved: impl FnMut(usize, usize),
 ) -> io::Result<Ended>
 where
-    L: AsyncBufRead + AsyncWrite + Unpin,
+    L: AsyncRead + AsyncWrite + Unpin,
 {
     let mut carrier = Carrier {
         socket,
@@ -87,6 +87,8 @@ struct Back {
     header_len: usize,
     /// Bytes of the present frame that are still to come.
     frame_left: usize,
+    /// Received bytes, and the part of them that the socket has not taken yet.
+    received: Option<(Buffer, Range<usize>)>,
     must_shut_down: bool,
     /// The last frame was received.
     has_ended: bool,
@@ -94,7 +96,7 @@ struct Back {
 
 impl<L, M> Carrier<'_, L, M>
 where
-    L: AsyncBufRead + AsyncWrite + Unpin,
+    L: AsyncRead + AsyncWrite + Unpin,
     M: FnMut(usize, usize),
 {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ended>> {
@@ -157,6 +159,7 @@ where
 
     fn poll_back(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
+            ready!(self.poll_deliver(cx))?;
             if self.back.must_shut_down {
                 // Fails if the socket's other end has gone completely: then no one waits for it.
                 let _ = ready!(Pin::new(&mut *self.socket).poll_shutdown(cx));
@@ -179,44 +182,56 @@ where
                 }
                 continue;
             }
-            let bytes = ready!(Pin::new(&mut *self.link).poll_fill_buf(cx))?;
-            if bytes.is_empty() {
-                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-            }
-            let bytes = &bytes[..bytes.len().min(self.back.frame_left)];
-            let taken = if self.is_reset {
-                bytes.len()
-            } else {
-                match ready!(Pin::new(&mut *self.socket).poll_write(cx, bytes)) {
-                    Ok(written) if written > 0 => written,
-                    // The last frame was an end, so only a closed link can report the reset.
-                    _ if self.out.has_ended => {
-                        return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
-                    }
-                    _ => {
-                        self.is_reset = true;
-                        continue;
-                    }
-                }
-            };
-            Pin::new(&mut *self.link).consume(taken);
-            self.back.frame_left -= taken;
-            (self.moved)(0, taken);
+            ready!(self.poll_receive(cx))?;
         }
+    }
+
+    /// Takes as much of the present frame as has arrived, and does not wait for more. TLS returns one
+    /// record at a time: a write for each would cost far more than this copy.
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut buffer = Buffer::take(Size::fitting(self.back.frame_left));
+        let wanted = buffer.len().min(self.back.frame_left);
+        let mut len = 0;
+        while len < wanted
+            && let Poll::Ready(read) = poll_read(self.link, cx, &mut buffer[len..wanted])?
+        {
+            len += read;
+        }
+        if len == 0 {
+            return Poll::Pending;
+        }
+        self.back.frame_left -= len;
+        self.back.received = Some((buffer, 0..len));
+        Poll::Ready(Ok(()))
+    }
+
+    /// Writes the received bytes to the socket, or discards them after a reset.
+    fn poll_deliver(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some((buffer, pending)) = &mut self.back.received
+            && pending.start < pending.end
+            && !self.is_reset
+        {
+            match ready!(Pin::new(&mut *self.socket).poll_write(cx, &buffer[pending.clone()])) {
+                Ok(written) if written > 0 => {
+                    pending.start += written;
+                    (self.moved)(0, written);
+                }
+                // The last frame was an end, so only a closed link can report the reset.
+                _ if self.out.has_ended => {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+                }
+                _ => self.is_reset = true,
+            }
+        }
+        self.back.received = None;
+        Poll::Ready(Ok(()))
     }
 
     /// Reads the length of the next frame, which may arrive in parts.
     fn poll_header(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<u32>> {
         while self.back.header_len < HEADER_LEN {
-            let bytes = ready!(Pin::new(&mut *self.link).poll_fill_buf(cx))?;
-            if bytes.is_empty() {
-                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-            }
             let missing = &mut self.back.header[self.back.header_len..];
-            let len = bytes.len().min(missing.len());
-            missing[..len].copy_from_slice(&bytes[..len]);
-            self.back.header_len += len;
-            Pin::new(&mut *self.link).consume(len);
+            self.back.header_len += ready!(poll_read(self.link, cx, missing))?;
         }
         self.back.header_len = 0;
         Poll::Ready(Ok(u32::from_be_bytes(self.back.header)))
@@ -226,7 +241,7 @@ where
 impl Out {
     /// Makes a frame of the bytes behind the header.
     fn send(&mut self, mut buffer: Buffer, len: usize) {
-        self.size = self.size.after(len);
+        self.size = Size::after(len);
         // Far below `RESET`, because buffers are small.
         let header = u32::try_from(len).unwrap_or(RESET);
         buffer[..HEADER_LEN].copy_from_slice(&header.to_be_bytes());
@@ -240,6 +255,20 @@ impl Out {
         buffer[..HEADER_LEN].copy_from_slice(&header.to_be_bytes());
         self.frame = Some((buffer, 0..HEADER_LEN));
     }
+}
+
+/// Reads at least one byte. A link must not end before the last frame.
+fn poll_read(
+    link: &mut (impl AsyncRead + Unpin),
+    cx: &mut Context<'_>,
+    bytes: &mut [u8],
+) -> Poll<io::Result<usize>> {
+    let mut free = ReadBuf::new(bytes);
+    ready!(Pin::new(link).poll_read(cx, &mut free))?;
+    Poll::Ready(match free.filled().len() {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        len => Ok(len),
+    })
 }
 
 #[cfg(test)]

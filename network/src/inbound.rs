@@ -149,7 +149,7 @@ impl Inbound {
                 .await?;
             stream.write_all(&[GREETING]).await?;
             stream.flush().await?;
-            Ok(Stream::from(stream))
+            Ok(link::established(stream))
         };
         let handshake = timeout(HANDSHAKE_TIMEOUT, handshake).await;
         let mut stream = handshake

@@ -55,6 +55,10 @@ const PATIENCE_IN_USE: Duration = Duration::from_secs(30);
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How many bytes TLS encrypts before it writes them with one system call. With more, the allocator returns
+/// the memory of the records to the kernel after each write, and the page faults cost more than is saved.
+const MAX_WRITE: usize = 128 * 1024;
+
 /// A TLS connection between two relays.
 pub(crate) type Stream = TlsStream<ReadAhead>;
 
@@ -322,7 +326,7 @@ impl Peer {
             let name = ServerName::try_from(self.node.clone()).map_err(io::Error::other)?;
             let connector = TlsConnector::from(Arc::clone(&self.tls));
             let stream = connector.connect(name, ReadAhead::new(socket)).await?;
-            let mut stream = Box::new(Stream::from(stream));
+            let mut stream = Box::new(established(stream));
             match stream.read_u8().await? {
                 GREETING => {
                     self.answers.fetch_add(1, Ordering::Relaxed);
@@ -365,6 +369,16 @@ impl Peer {
             source,
         }
     }
+}
+
+/// Makes a link of a connection whose handshake is complete.
+pub(crate) fn established(stream: impl Into<Stream>) -> Stream {
+    let mut stream = stream.into();
+    match &mut stream {
+        Stream::Client(client) => client.get_mut().1.set_buffer_limit(Some(MAX_WRITE)),
+        Stream::Server(server) => server.get_mut().1.set_buffer_limit(Some(MAX_WRITE)),
+    }
+    stream
 }
 
 /// Sets the options of a new connection between two relays.

@@ -80,7 +80,7 @@ impl Direction {
                 self.has_ended = true;
                 self.must_shut_down = true;
             } else {
-                self.size = self.size.after(len);
+                self.size = Size::after(len);
                 self.pending = Some((buffer, 0..len));
             }
         }

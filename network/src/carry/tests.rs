@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -10,7 +10,7 @@ use super::*;
 /// Longer than any step of a test takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-type Link = BufReader<DuplexStream>;
+type Link = DuplexStream;
 type Half = JoinHandle<(Link, io::Result<Ended>)>;
 
 async fn tcp_pair() -> (TcpStream, TcpStream) {
@@ -49,12 +49,6 @@ async fn connect(near: Link, far: Link) -> (TcpStream, TcpStream, Half, Half) {
     )
 }
 
-/// A link that holds `size` bytes in each direction.
-fn link(size: usize) -> (Link, Link) {
-    let (near, far) = duplex(size);
-    (BufReader::new(near), BufReader::new(far))
-}
-
 async fn join(half: Half) -> (Link, Ended) {
     let (link, ended) = timeout(PATIENCE, half).await.unwrap().unwrap();
     (link, ended.unwrap())
@@ -70,7 +64,7 @@ async fn receive(socket: &mut TcpStream) -> io::Result<Vec<u8>> {
 
 #[tokio::test]
 async fn a_link_serves_connections_one_after_the_other() {
-    let (mut near, mut far) = link(100);
+    let (mut near, mut far) = duplex(100);
     for round in 0..5_u8 {
         let (mut client, mut server, from, to) = connect(near, far).await;
         client.write_all(&[round; 300]).await.unwrap();
@@ -89,7 +83,7 @@ async fn a_link_serves_connections_one_after_the_other() {
 #[tokio::test]
 async fn a_reset_stays_a_reset_and_the_link_is_free() {
     for by_client in [true, false] {
-        let (near, far) = link(100);
+        let (near, far) = duplex(100);
         let (client, server, from, to) = connect(near, far).await;
         let (mut resetting, mut other) = if by_client {
             (client, server)
@@ -116,7 +110,7 @@ async fn a_reset_stays_a_reset_and_the_link_is_free() {
 
 #[tokio::test]
 async fn a_lost_link_is_an_error_on_both_sides() {
-    let (near, far) = link(100);
+    let (near, far) = duplex(100);
     let (mut client, _server, from, to) = connect(near, far).await;
     to.abort();
     let (_, ended) = timeout(PATIENCE, from).await.unwrap().unwrap();
@@ -128,7 +122,7 @@ async fn a_lost_link_is_an_error_on_both_sides() {
 async fn bulk_arrives_unchanged_both_ways() {
     // Sizes around those of header and buffers cut frames at every place.
     for size in [1, 3, 5, 4096, 100_000] {
-        let (near, far) = link(size);
+        let (near, far) = duplex(size);
         let (client, server, from, to) = connect(near, far).await;
         let len = if size < 10 { 30_000 } else { 3_000_000 };
         let bytes: Vec<u8> = (0..len as u32).map(|n| (n % 251) as u8).collect();
@@ -152,4 +146,28 @@ async fn bulk_arrives_unchanged_both_ways() {
         assert_eq!(join(from).await.1, Ended::Closed);
         assert_eq!(join(to).await.1, Ended::Closed);
     }
+}
+
+#[tokio::test]
+async fn the_records_of_a_frame_are_written_together() {
+    let (mut client, mut socket) = tcp_pair().await;
+    client.shutdown().await.unwrap();
+    let (header, record, end) = (3000_u32.to_be_bytes(), &[7; 1000][..], &[0; 4][..]);
+    // Each read returns one part, as TLS does.
+    let parts = header.chain(record).chain(record).chain(record).chain(end);
+    let mut link = tokio::io::join(parts, tokio::io::sink());
+    let mut writes = Vec::new();
+    let ended = carry(&mut socket, &mut link, |_, written| writes.push(written));
+    assert_eq!(ended.await.unwrap(), Ended::Closed);
+    assert_eq!(writes, [3000]);
+}
+
+#[tokio::test]
+async fn bytes_do_not_wait_for_the_rest_of_their_frame() {
+    let (mut client, socket) = tcp_pair().await;
+    let (near, mut far) = duplex(100);
+    relay(socket, near);
+    far.write_all(&[0, 0, 1, 0, 7]).await.unwrap();
+    let first = timeout(PATIENCE, client.read_u8()).await.unwrap();
+    assert_eq!(first.unwrap(), 7);
 }
