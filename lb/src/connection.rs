@@ -37,7 +37,8 @@ mod flow;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod world;
 
-pub(crate) use self::exchange::{ConnectFailure, Event, Finding, Limits, Moved, Operation, Side};
+pub use self::exchange::Finding;
+pub(crate) use self::exchange::{ConnectFailure, Event, Limits, Moved, Operation, Side};
 use self::flow::{Flow, MAX_LIMIT, Phase};
 
 /// Maximum number of connects for one client. More would keep the client waiting

@@ -43,6 +43,7 @@ use std::{
 
 pub(crate) use self::epoll::Epoll;
 use self::mailbox::Mailbox;
+pub use self::tcp_info::TcpInfoReader;
 use crate::{port::Port, shared::Shared, syscall};
 
 /// Pause before a failed engine is created again.

@@ -83,6 +83,8 @@ mod syscall;
 pub mod table;
 mod timeouts;
 
+pub use connection::Finding;
+pub use engine::TcpInfoReader;
 pub use event::Event;
 pub use extension::{Connecting, Extension};
 pub use run::{Config, Error, run, run_with};

@@ -35,7 +35,7 @@ pub(crate) enum ConnectFailure {
 
 /// Result of inspecting the sockets of a silent connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Finding {
+pub enum Finding {
     /// All sent data has been acknowledged, or the state is unknown.
     Quiet,
     /// A peer has not taken all bytes but answers: a slow reader.
