@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::watchdog::Watchdog;
+
 /// Maximum number of bytes that a thread keeps in free buffers of each size. More are in use at the
 /// same time only while connections are blocked.
 const MAX_FREE_BYTES: usize = 1 << 20;
@@ -102,15 +104,17 @@ impl Drop for Buffer {
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
     socket: TcpStream,
+    watchdog: Watchdog,
     /// Received bytes that TLS has not taken yet.
     received: Option<(Buffer, std::ops::Range<usize>)>,
     size: Size,
 }
 
 impl ReadAhead {
-    pub(crate) fn new(socket: TcpStream) -> Self {
+    pub(crate) fn new(socket: TcpStream, watchdog: Watchdog) -> Self {
         Self {
             socket,
+            watchdog,
             received: None,
             size: Size::default(),
         }
@@ -136,6 +140,7 @@ impl AsyncRead for ReadAhead {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.received.is_none() {
+            this.watchdog.check(&this.socket, cx)?;
             ready!(this.socket.poll_read_ready(cx))?;
             let mut buffer = Buffer::take(this.size);
             let mut free = ReadBuf::new(&mut buffer);
@@ -162,7 +167,7 @@ impl AsyncWrite for ReadAhead {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().socket).poll_write(cx, bytes)
+        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -170,7 +175,9 @@ impl AsyncWrite for ReadAhead {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().socket).poll_write_vectored(cx, bytes)
+        let this = self.get_mut();
+        this.watchdog.before_write(&this.socket, cx)?;
+        Pin::new(&mut this.socket).poll_write_vectored(cx, bytes)
     }
 
     fn is_write_vectored(&self) -> bool {

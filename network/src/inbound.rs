@@ -17,7 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::buffer::{Buffer, ReadAhead, Size};
+use crate::buffer::{Buffer, Size};
 use crate::carry::{Ended, carry};
 use crate::datagrams::Datagrams;
 use crate::index::Index;
@@ -137,16 +137,14 @@ impl Inbound {
         let Some(tls) = self.tls.load_full() else {
             return Ok(());
         };
-        link::prepare(&socket).map_err(InboundError::Handshake)?;
+        let socket = link::prepare(socket, link::PATIENCE).map_err(InboundError::Handshake)?;
         let handshake = async {
             let _turn = match &node {
                 // The semaphore is never closed.
                 Some(handshakes) => handshakes.acquire().await.ok(),
                 None => None,
             };
-            let mut stream = TlsAcceptor::from(tls)
-                .accept(ReadAhead::new(socket))
-                .await?;
+            let mut stream = TlsAcceptor::from(tls).accept(socket).await?;
             stream.write_all(&[GREETING]).await?;
             stream.flush().await?;
             Ok(link::established(stream))
@@ -258,13 +256,11 @@ impl Inbound {
             return Answer::Connected.write(stream).await;
         }
         Answer::Connected.write(stream).await?;
-        link::set_in_use(stream)?;
         let ended = carry(&mut socket, stream, |_, _| {}).await;
         if !matches!(ended, Ok(Ended::Closed)) {
             socket::reset(socket);
         }
         ended?;
-        link::set_idle(stream)?;
         Ok(())
     }
 }

@@ -24,6 +24,7 @@
 //! * `resolver`: DNS for containers;
 //! * `inbound`: connections that other relays ask for;
 //! * `link` and `wire`: TLS connections between relays, and what is said on them;
+//! * `watchdog`: whether the other host of a link is lost;
 //! * `carry` and `buffer`: the bytes of a connection.
 //!
 //! Invariants:
@@ -51,6 +52,7 @@ mod sessions;
 mod socket;
 pub mod table;
 mod tables;
+mod watchdog;
 mod wire;
 
 #[cfg(test)]

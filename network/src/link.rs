@@ -24,6 +24,7 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use self::queue::Queue;
 use crate::buffer::ReadAhead;
 use crate::table;
+use crate::watchdog::Watchdog;
 use crate::wire::{Answer, GREETING, Request, WireError};
 
 /// For the connection and its handshake: three round trips, even between continents. A lost host
@@ -46,12 +47,9 @@ const MAX_IDLE: usize = 256;
 /// so that links are closed by the side that would use them.
 pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
 
-/// How long the kernel repeats unanswered packets before it gives up a link that carries no
-/// connection.
-const PATIENCE_IDLE: Duration = Duration::from_secs(5);
-/// The same for a link that carries a connection. An interruption of the network, such as the
+/// How long the other host may leave packets unanswered. An interruption of the network, such as the
 /// fail-over of a switch, must not reset all connections between two hosts.
-const PATIENCE_IN_USE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -225,9 +223,6 @@ impl Link {
     /// Makes the link available for the next connection. Call this only after both directions of
     /// the last one have ended.
     pub(crate) fn give_back(self) {
-        if set_idle(&self.stream).is_err() {
-            return;
-        }
         self.peer.with_idle(|idle| {
             if idle.len() >= MAX_IDLE {
                 idle.pop_front();
@@ -322,10 +317,10 @@ impl Peer {
     async fn dial(&self) -> Result<Box<Stream>, LinkError> {
         let dialled = async {
             let socket = TcpStream::connect(self.address).await?;
-            prepare(&socket)?;
+            let socket = prepare(socket, PATIENCE)?;
             let name = ServerName::try_from(self.node.clone()).map_err(io::Error::other)?;
             let connector = TlsConnector::from(Arc::clone(&self.tls));
-            let stream = connector.connect(name, ReadAhead::new(socket)).await?;
+            let stream = connector.connect(name, socket).await?;
             let mut stream = Box::new(established(stream));
             match stream.read_u8().await? {
                 GREETING => {
@@ -350,9 +345,6 @@ impl Peer {
             request.write(&mut stream).await?;
             let answer = Answer::read(&mut stream).await?;
             self.answers.fetch_add(1, Ordering::Relaxed);
-            if answer == Answer::Connected {
-                set_in_use(&stream)?;
-            }
             Ok(answer)
         };
         let answer = match timeout(ANSWER_TIMEOUT, answered).await {
@@ -381,30 +373,20 @@ pub(crate) fn established(stream: impl Into<Stream>) -> Stream {
     stream
 }
 
-/// Sets the options of a new connection between two relays.
-pub(crate) fn prepare(socket: &TcpStream) -> io::Result<()> {
+/// Prepares a new connection between two relays. It fails once the other host has not answered for `patience`.
+pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<ReadAhead> {
     socket.set_nodelay(true)?;
+    let probing = patience.saturating_sub(KEEPALIVE_AFTER);
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)
-        .with_interval(KEEPALIVE_INTERVAL);
-    SockRef::from(socket).set_tcp_keepalive(&keepalive)?;
-    set_patience(socket, PATIENCE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(probing.div_duration_f32(KEEPALIVE_INTERVAL) as u32 + 1);
+    SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
+    Ok(ReadAhead::new(socket, Watchdog::new(patience)))
 }
 
-/// Sets the options of a link that carries a connection from now on.
-pub(crate) fn set_in_use(stream: &Stream) -> io::Result<()> {
-    set_patience(stream.get_ref().0.socket(), PATIENCE_IN_USE)
-}
-
-/// Sets the options of a link that carries no connection any more.
-pub(crate) fn set_idle(stream: &Stream) -> io::Result<()> {
-    set_patience(stream.get_ref().0.socket(), PATIENCE_IDLE)
-}
-
-/// The kernel ends a connection after this time without an answer, also to keepalive probes.
-fn set_patience(socket: &TcpStream, patience: Duration) -> io::Result<()> {
-    SockRef::from(socket).set_tcp_user_timeout(Some(patience))
-}
+#[cfg(test)]
+mod patience_tests;
 
 #[cfg(test)]
 pub(crate) mod tests {

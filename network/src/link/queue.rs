@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -18,6 +19,9 @@ const MAX_WAITING: usize = 1 << 20;
 const MAX_WRITE: usize = 16 * 1024;
 /// For one write, including a new link if one is needed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the kernel repeats unanswered packets. Its pauses grow, so a new link works sooner after an
+/// interruption. The other relay always reads datagrams, so no slow container can cause this.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Datagrams with their requests, and the room that they take.
 type Waiting = (Vec<u8>, OwnedSemaphorePermit);
@@ -80,9 +84,9 @@ async fn write(
 ) -> Result<Box<Stream>, LinkError> {
     // The other relay may have closed it since the last datagram.
     let link = link.filter(|link| link.get_ref().0.is_silent());
-    let mut link = match link.or_else(|| peer.take()) {
+    let mut link = match link {
         Some(link) => link,
-        None => peer.dial().await?,
+        None => open(peer).await?,
     };
     let written = async {
         link.write_all(bytes).await?;
@@ -92,4 +96,15 @@ async fn write(
         Ok(()) => Ok(link),
         Err(error) => Err(peer.failed(WireError::Io(error))),
     }
+}
+
+async fn open(peer: &Peer) -> Result<Box<Stream>, LinkError> {
+    let link = match peer.take() {
+        Some(link) => link,
+        None => peer.dial().await?,
+    };
+    SockRef::from(link.get_ref().0.socket())
+        .set_tcp_user_timeout(Some(PATIENCE))
+        .map_err(|error| peer.failed(WireError::Io(error)))?;
+    Ok(link)
 }
