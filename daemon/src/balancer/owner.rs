@@ -247,11 +247,13 @@ impl Owner {
     /// Publishes the balancer's current condition.
     async fn refresh(&mut self, link: &mut Link) -> Result<(), ClientError> {
         self.show_generations([link.generation()]);
+        // Before the summary, which counts a task's connections only once the relay knows that the task drains.
+        // An earlier summary with a later version would let the task stop under its connections.
+        let relayed = self.relayed.borrow_and_update().version;
         let summary = link.summary().await?;
         let errors = summary.port_errors.clone();
         let mut all = vec![summary];
         all.extend(self.retired.summaries());
-        let relayed = self.relayed.borrow_and_update().version;
         self.reports.send_if_modified(|report| {
             let new = translate::report(&all, relayed);
             let changed = *report != new;
@@ -287,3 +289,6 @@ async fn refuse_all(queue: &mut mpsc::Receiver<Request>) -> Option<oneshot::Send
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
