@@ -119,7 +119,8 @@ pub fn derive(state: &State) -> Table {
 #[must_use]
 pub fn is_routable(state: &State, task: &Task) -> bool {
     let published = |port: &TaskPort| port.mode == PortMode::Ingress;
-    let serving = serving_nodes(state, &task.service);
+    // A node that has just fallen silent gets no new connections, but its tasks still have the earlier ones.
+    let serving = &[NodeState::Ready, NodeState::Unknown];
     let accepts = task_node(state, task, serving).is_some();
     accepts
         && (task.status.ports.iter().any(published)

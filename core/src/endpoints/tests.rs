@@ -84,14 +84,30 @@ fn a_node_that_is_lost_has_none() {
     assert_eq!(lines(&world)[0], "80 ng");
 }
 
-#[test]
-fn silent_nodes_serve_only_what_no_other_node_serves() {
+fn running_on_two_nodes() -> World {
     let mut world = World::new(2);
     let mut ng = spec("ng", 2);
     ng.ports = vec![ingress(80, 80)];
     world.create(1, ng);
     world.settle();
     world.run_all();
+    world
+}
+
+#[test]
+fn a_task_on_a_silent_node_drains_before_it_stops() {
+    let mut world = running_on_two_nodes();
+    for (state, expected) in [(NodeState::Unknown, 2), (NodeState::Down, 1)] {
+        world.node_is(2, state);
+        let tasks = world.state.tasks();
+        let draining = tasks.filter(|task| is_routable(&world.state, task));
+        assert_eq!(draining.count(), expected, "{state:?}");
+    }
+}
+
+#[test]
+fn silent_nodes_serve_only_what_no_other_node_serves() {
+    let mut world = running_on_two_nodes();
     let served = |world: &World| lines(world)[0].split(' ').skip(2).count();
     for (states, expected) in [
         ([NodeState::Ready, NodeState::Ready], 2),
