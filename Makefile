@@ -24,7 +24,7 @@ deb: build ## Builds the Debian package, in target/debian.
 	packaging/deb/build $(TARGET_DIR)/$(TRIPLE)/release/swarmlet $(VERSION)-1 $(TARGET_DIR)/debian
 
 demo: ## Starts three nodes and ten containers on this machine, and sends requests; Ctrl-C ends it.
-	$(CARGO) run --locked -- demo $(ARGS)
+	$(CARGO) run --locked --config .cargo/demo.toml -- demo $(ARGS)
 
 check: ## Formatting, lints, licences.
 	$(CARGO) fmt --all --check
