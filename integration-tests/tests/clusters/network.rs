@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swarmlet_integration_tests::{Host, Image, Output, Signal, sibling_binary, wait_until};
 
-use crate::cluster::{Cluster, SOON, text};
+use crate::cluster::{Cluster, LATER, SOON, text};
 
 /// How long clients ask without a pause while something is replaced.
 const LOAD_SECONDS: &str = "8";
@@ -98,7 +98,8 @@ fn the_source_is_the_client(cluster: &Cluster) -> Result<()> {
 /// Neither names nor addresses lead into another network, on one host or between two.
 fn networks_are_separate(cluster: &Cluster) -> Result<()> {
     cluster.swarmlet(&["network", "create", "backend"])?;
-    let create = "--name hidden --mode global --network backend peer serve 80";
+    let create =
+        "--name hidden --mode global --network backend --stop-grace-period 1s peer serve 80";
     cluster.create(&create.split_whitespace().collect::<Vec<_>>())?;
     let (service, tasks) = members(cluster, "backend", "hidden")?;
     ensure!(tasks.len() == 2, "{tasks:?}");
@@ -122,6 +123,33 @@ fn networks_are_separate(cluster: &Cluster) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A service is reached in a network that it joins, by its alias and without a service address, until it leaves.
+fn a_service_joins_and_leaves_a_network(cluster: &Cluster) -> Result<()> {
+    let update = |flags: &[&str]| {
+        let words = [
+            "service",
+            "update",
+            "--detach",
+            "--update-parallelism=0",
+            "hidden",
+        ];
+        cluster.swarmlet(&[&words, flags].concat())
+    };
+    let ask = || peer(&cluster.hosts[0], "web", &["ask", "guest:80"]);
+    update(&["--network-add=default:guest", "--endpoint-mode=dnsrr"])?;
+    wait_until(LATER, "an answer of the alias", || {
+        ask()?.success().map(Some)
+    })?;
+    let (address, _) = members(cluster, "default", "hidden")?;
+    ensure!(address.is_empty(), "service address {address}");
+    update(&["--network-rm=default"])?;
+    wait_until(LATER, "the end of its tasks in the network", || {
+        let shown = cluster.swarmlet(&["network", "inspect", "default"])?;
+        Ok((!shown.contains("hidden") && ask()?.code != Some(0)).then_some(()))
+    })?;
+    cluster.swarmlet(&["service", "rm", "hidden"]).map(drop)
 }
 
 /// Runs `work` while a container of each host asks the service on the second one.
@@ -205,6 +233,7 @@ fn containers_reach_each_other() {
     a_service_is_reached_by_name(&cluster).unwrap();
     the_source_is_the_client(&cluster).unwrap();
     networks_are_separate(&cluster).unwrap();
+    a_service_joins_and_leaves_a_network(&cluster).unwrap();
     stack::goes_from_deployment_to_removal(&cluster).unwrap();
     under_load(&cluster, "daemons and balancers replaced", || {
         replace_daemon_and_balancer(&cluster)

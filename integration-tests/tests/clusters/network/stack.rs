@@ -33,6 +33,8 @@ pub(crate) fn goes_from_deployment_to_removal(cluster: &Cluster) -> Result<()> {
     let directory = cluster.hosts[0].namespace().directory().join("shop");
     fs::create_dir_all(directory.join("site/pages"))?;
     fs::write(directory.join("site/pages/index.html"), "hello")?;
+    fs::create_dir_all(directory.join("site/.git"))?;
+    fs::write(directory.join("site/.git/config"), "private")?;
     let file = directory.join("compose.yaml");
     fs::write(&file, FILE)?;
     let file = file.display().to_string();
@@ -46,7 +48,12 @@ pub(crate) fn goes_from_deployment_to_removal(cluster: &Cluster) -> Result<()> {
     has_the_files_beside_it(cluster)?;
     within_a_second(&deploy, cluster)?;
 
-    fs::write(&file, FILE.replace("replicas: 2", "replicas: 3"))?;
+    for (replicas, code) in [("replicas: 2", 0), ("replicas: x", 255), ("replicas: 3", 1)] {
+        fs::write(&file, FILE.replace("replicas: 2", replicas))?;
+        let plan =
+            cluster.hosts[0].swarmlet(&["stack", "deploy", "--dry-run", "-c", &file, "shop"])?;
+        ensure!(plan.code == Some(code), "{replicas}: {plan:?}");
+    }
     let said = cluster.swarmlet(&["stack", "deploy", "-c", &file, "shop"])?;
     ensure!(said.contains("Service  shop_web  updated"), "{said}");
     ensure!(said.contains("Service  shop_db  unchanged"), "{said}");
@@ -96,6 +103,7 @@ fn has_the_files_beside_it(cluster: &Cluster) -> Result<()> {
     let root = format!("/proc/{}/root", pid.success()?.trim());
     let page = fs::read_to_string(format!("{root}/site/pages/index.html"))?;
     ensure!(page == "hello", "{page}");
+    ensure!(!fs::exists(format!("{root}/site/.git"))?);
     fs::write(format!("{root}/data/new"), "")?;
     Ok(())
 }

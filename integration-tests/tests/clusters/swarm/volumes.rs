@@ -1,6 +1,7 @@
-//! A task with a volume stays with its data, or waits for it.
+//! A task with a volume stays with its data, or waits for it. Data on a server ties no task to a node.
 
 use anyhow::{Context, Result};
+use serde_json::{Value, json};
 use swarmlet_integration_tests::{Host, wait_until};
 
 use crate::cluster::{Cluster, LATER, SOON};
@@ -69,4 +70,22 @@ fn a_task_waits_for_its_volume_until_the_user_gives_it_up() {
     .unwrap();
     let volumes = first.docker(&["volume", "ls", "--quiet"]).unwrap();
     assert_eq!(volumes.success().unwrap().trim(), "data", "the data stays");
+}
+
+/// Not every kernel has an NFS client. The device has the form of an export, and tmpfs ignores it.
+#[test]
+fn a_volume_on_a_server_is_mounted_on_every_host_with_its_options() {
+    let cluster = Cluster::start(1).unwrap();
+    let mount = "--mount=type=volume,source=site,target=/site,volume-opt=type=tmpfs,\
+                 volume-opt=device=:/export,\"volume-opt=o=size=1m,uid=7\"";
+    let web = ["--name=web", "--replicas=3", mount, "whoami"];
+    cluster.create(&web).unwrap();
+    let expected = json!({"type": "tmpfs", "device": ":/export", "o": "size=1m,uid=7"});
+    for host in cluster.hosts.iter() {
+        let docker = |words: &[&str]| host.docker(words).unwrap().success().unwrap();
+        let users = docker(&["ps", "--quiet", "--filter=volume=site"]);
+        assert_eq!(users.lines().count(), 1, "{}", host.name());
+        let volumes: Value = serde_json::from_str(&docker(&["volume", "inspect", "site"])).unwrap();
+        assert_eq!(volumes[0]["Options"], expected, "{}", host.name());
+    }
 }
