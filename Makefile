@@ -154,7 +154,7 @@ bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (a
 bench-mesh: bench-binaries ## Short connections into a container, compared with HAProxy and nft (as root; 2 minutes).
 	$(BENCH)/bench-mesh $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
-bench-network: bench-binaries ## Containers on two hosts, beside Docker Swarm's overlay network (as root; 4 minutes).
+bench-network: bench-binaries ## Containers on two hosts, compared with Docker Swarm's overlay network (as root; 4 minutes).
 	$(BENCH)/bench-network $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgrades under load (as root; 5 minutes).

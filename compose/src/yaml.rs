@@ -123,7 +123,7 @@ impl<'a> Reader<'a> {
                 }
                 Event::DocumentStart { .. } => documents += 1,
                 _ if documents > 1 => {
-                    let text = "a second document after ---: write it to a file of its own";
+                    let text = "a second document after ---: write it to a separate file";
                     return Err(Stopped(self.at(&span), text.to_owned()));
                 }
                 event => document = self.node(event, &span)?,

@@ -249,7 +249,7 @@ enum Change {
     Remove,
 }
 
-/// Makes all changes, on a thread of its own: the kernel may block a call for a while, for example
+/// Makes all changes, on a separate thread: the kernel may block a call for a while, for example
 /// while the engine creates many interfaces.
 struct Owner {
     steering: Steering,

@@ -1,6 +1,6 @@
 //! The relay: accepts connections of containers and of other relays.
 //!
-//! It runs in the balancer's process, on threads of its own. One task owns the sockets and the
+//! It runs in the balancer's process, on separate threads. One task owns the sockets and the
 //! table. Errors of the container network must not disturb published ports: they are part of the
 //! relay's [`Status`], and the relay repeats every second what has failed.
 
