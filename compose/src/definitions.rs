@@ -14,6 +14,12 @@ pub(crate) const DEFAULT_NETWORK: &str = "default";
 /// The label of everything in a stack, as in Docker.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
+/// Whether something with these labels belongs to a stack.
+#[must_use]
+pub fn is_of(labels: &BTreeMap<String, String>, stack: &str) -> bool {
+    labels.get(NAMESPACE_LABEL).is_some_and(|own| own == stack)
+}
+
 const COMMON: [&str; 4] = ["name", "external", "labels", "driver"];
 const NETWORK: [&str; 6] = [
     "internal",

@@ -44,7 +44,7 @@ mod values;
 mod variables;
 mod yaml;
 
-pub use definitions::NAMESPACE_LABEL;
+pub use definitions::{NAMESPACE_LABEL, is_of};
 pub use message::{Errors, Message, Position};
 pub use paths::Found;
 pub use project::{Service, Stack, stack};

@@ -14,13 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use swarmlet_compose::Stack;
+use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::model::{PortMode, Service, ServiceId, ServiceSpec, Timestamp, Version};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::stack::is_of;
 use super::{plan, warn};
 use crate::args::StackDeployArgs;
 use crate::client::{Client, call};

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarmlet_compose::{Found, NAMESPACE_LABEL, Source, Stack, stack};
+use swarmlet_compose::{Found, NAMESPACE_LABEL, Source, Stack, is_of, stack};
 use swarmlet_core::model::{FileKind, Network, Service, StoredFile};
 use swarmlet_proto::v1;
 
@@ -268,11 +268,6 @@ async fn existing(client: &Client, name: &str) -> Result<Vec<Service>> {
 
 fn missing(name: &str) -> String {
     format!("stack {name} not found: `swarmlet stack ls` lists the stacks")
-}
-
-/// Whether something with these labels belongs to a stack.
-pub(super) fn is_of(labels: &BTreeMap<String, String>, stack: &str) -> bool {
-    labels.get(NAMESPACE_LABEL).is_some_and(|own| own == stack)
 }
 
 /// The services of a stack.

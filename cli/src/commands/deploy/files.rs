@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use swarmlet_compose::Stack;
+use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::model::{ContainerSpec, Content, FileKind, FileSpec, StoredFile};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
 use crate::client::{Client, call};
-use crate::commands::stack::is_of;
 use crate::output::{print, title};
 
 /// What a deployment changes.
