@@ -276,6 +276,7 @@ mod tests {
                 state: EndpointState::Ready,
                 host: None,
             }],
+            tls: None,
         };
         chooser.update(vec![
             listener(80, "one"),

@@ -100,7 +100,7 @@ pub struct Summary {
     pub extension: Option<serde_json::Value>,
 }
 
-/// One published port.
+/// One listener or redirect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListenerStatus {
     /// The port.
@@ -108,6 +108,12 @@ pub struct ListenerStatus {
     pub listen: ListenAddress,
     /// Label from the table.
     pub service: String,
+    /// The server names of a listener with TLS, or the names that a redirect accepts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    /// The port only redirects to HTTPS. It has no service and no endpoints.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub redirect: bool,
     /// Addresses that the port is bound on.
     pub bound: Vec<SocketAddr>,
     /// Why the port is not bound on the other addresses.

@@ -3,14 +3,17 @@
 //! A table is always complete. The balancer computes the differences itself, so
 //! that a lost or repeated message can never leave a partial change.
 
+mod tls;
+
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     fmt,
     net::{IpAddr, SocketAddr},
 };
 
 use serde::{Deserialize, Serialize};
 
+pub use self::tls::{Certificate, Redirect, Tls};
 use crate::{network::Network, proxy};
 
 /// A complete description of the ports to forward.
@@ -27,6 +30,16 @@ pub struct Table {
     /// all of its endpoints are ejected.
     #[serde(default)]
     pub hosts: Vec<Host>,
+    /// Certificates for the listeners with TLS. An unusable certificate affects only its names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<Certificate>,
+    /// Answers to TLS-ALPN-01 challenges (RFC 8737). Every port with TLS shows them, but only to
+    /// clients that offer the protocol `acme-tls/1`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub challenges: Vec<Certificate>,
+    /// Ports that redirect from HTTP to HTTPS.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub redirects: Vec<Redirect>,
 }
 
 /// A host with one or more endpoints.
@@ -39,7 +52,7 @@ pub struct Host {
     pub probe: SocketAddr,
 }
 
-/// Where a listener accepts connections. Each listener of a table has a different one.
+/// Where a listener accepts connections. Only listeners with TLS can share one.
 ///
 /// In messages and in the status, its fields are among those of the object that contains it.
 /// Fields with the usual value are left out.
@@ -98,6 +111,10 @@ pub struct Listener {
     /// Destinations of the connections. With an empty list, the port stays open
     /// and every connection is reset.
     pub endpoints: Vec<Endpoint>,
+    /// Listeners with TLS can share `listen` if they have different names and the same
+    /// `accept_proxy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<Tls>,
 }
 
 /// How an endpoint is chosen for each connection.
@@ -170,6 +187,44 @@ pub enum TableError {
         first: String,
         /// Service of the later listener.
         second: String,
+    },
+    /// Two listeners of one address trust different proxies.
+    #[error("port {listen}: services {first} and {second} must have the same accept_proxy")]
+    DifferentProxies {
+        /// The address.
+        listen: ListenAddress,
+        /// Service of the earlier listener.
+        first: String,
+        /// Service of the later listener.
+        second: String,
+    },
+    /// No client could reach a listener with TLS and without names.
+    #[error("port {listen}: TLS needs at least one name")]
+    NoName {
+        /// The listener.
+        listen: ListenAddress,
+    },
+    /// A server name appears twice at one address.
+    #[error("port {listen}: name {name} is listed twice")]
+    DuplicateName {
+        /// The address.
+        listen: ListenAddress,
+        /// The server name.
+        name: String,
+    },
+    /// A redirect has port 0, or the address of a listener or of another redirect.
+    #[error("port {listen} cannot redirect: choose an unused port from 1 to 65535")]
+    RedirectPort {
+        /// The redirect.
+        listen: ListenAddress,
+    },
+    /// A redirect does not lead to a listener with TLS.
+    #[error("port {listen} redirects to port {to}, which has no TLS")]
+    RedirectTarget {
+        /// The redirect.
+        listen: ListenAddress,
+        /// Its target.
+        to: ListenAddress,
     },
     /// An endpoint of weight 0 would never be chosen.
     #[error(
@@ -269,23 +324,23 @@ impl Table {
                 return Err(TableError::DuplicateHost { id });
             }
         }
-        let mut listeners = HashMap::new();
         for listener in &self.listeners {
             if listener.listen.port == ListenAddress::ALL_PORTS {
                 return Err(TableError::PortZero {
                     service: listener.service.clone(),
                 });
             }
-            if let Some(first) = listeners.insert(listener.listen, &listener.service) {
-                return Err(TableError::DuplicateListener {
-                    listen: listener.listen,
-                    first: first.clone(),
-                    second: listener.service.clone(),
-                });
-            }
             listener.validate(&hosts)?;
         }
-        Ok(())
+        self.validate_sharing()
+    }
+
+    /// The addresses of all listeners and redirects.
+    #[must_use]
+    pub fn addresses(&self) -> HashSet<ListenAddress> {
+        let listeners = self.listeners.iter().map(|one| one.listen);
+        let redirects = self.redirects.iter().map(|one| one.listen);
+        listeners.chain(redirects).collect()
     }
 }
 
@@ -365,6 +420,7 @@ mod tests {
             prefer_local: false,
             accept_proxy: Vec::new(),
             endpoints,
+            tls: None,
         }
     }
 
@@ -374,6 +430,7 @@ mod tests {
             version: 1,
             listeners,
             hosts: vec![host("h")],
+            ..Table::default()
         };
         let found = table.validate().map_err(|error| error.to_string());
         assert_eq!(
@@ -444,6 +501,7 @@ mod tests {
             version: u64::MAX,
             listeners: vec![listener(80, "ng", vec![on("h", "a")])],
             hosts: vec![host("h")],
+            ..Table::default()
         };
         let json = serde_json::to_string(&table).unwrap();
         assert_eq!(serde_json::from_str::<Table>(&json).unwrap(), table);

@@ -142,7 +142,7 @@ async fn ten_thousand_at_once_are_served_or_wait() {
     let table = Table {
         version: 1,
         listeners: vec![listener(port, echoes.collect())],
-        hosts: Vec::new(),
+        ..Table::default()
     };
     assert_eq!(balancer.set_table(&table).await.unwrap().port_errors, []);
     let most = balancer.status().await.unwrap().settings.max_connections;

@@ -214,13 +214,13 @@ async fn the_slow_the_too_many_and_those_who_do_not_read_do_not_hurt_the_others(
             listener(slow, vec![ready("patient", patient.address)]),
             listener(flood, vec![ready("endless", endless.address)]),
         ],
-        hosts: Vec::new(),
+        ..Table::default()
     };
     let calm_port = own_port();
     let calm_table = Table {
         version: 1,
         listeners: vec![listener(calm_port, vec![ready("quick", quick.address)])],
-        hosts: Vec::new(),
+        ..Table::default()
     };
     let mut besieged = Fortress::build(directory.path(), "besieged", table, good).await;
     let calm = Fortress::build(directory.path(), "calm", calm_table, calm_port).await;

@@ -468,6 +468,7 @@ fn listeners(table: &Table) -> Vec<Listener> {
                 prefer_local: service.prefer_local,
                 accept_proxy: Vec::new(),
                 endpoints: endpoints(service, &table.node, port),
+                tls: None,
             })
         })
         .collect()

@@ -374,12 +374,14 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
             state: lb::EndpointState::Ready,
             host: Some(host.clone()),
         }],
+        tls: None,
     };
     let probe = direct;
     let table = lb::Table {
         version: 1,
         listeners: vec![listener],
         hosts: vec![lb::Host { id: host, probe }],
+        ..lb::Table::default()
     };
     cluster.nodes[0].client.set_table(&table).await.unwrap();
     published

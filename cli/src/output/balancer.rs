@@ -331,6 +331,8 @@ mod tests {
             traffic: traffic(2),
             connect_times: ConnectTimes::default(),
             endpoints,
+            names: Vec::new(),
+            redirect: false,
         };
         let removed = |port: u16| RemovedEndpoint {
             listen: port.into(),

@@ -152,10 +152,11 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
         prefer_local: false,
         accept_proxy: Vec::new(),
         endpoints: endpoints.split_whitespace().map(endpoint).collect(),
+        tls: None,
     };
     Table {
         version,
         listeners: vec![listener],
-        hosts: Vec::new(),
+        ..Table::default()
     }
 }

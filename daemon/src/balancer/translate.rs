@@ -53,6 +53,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
                     },
                 })
                 .collect(),
+            tls: None,
         })
         .collect();
     Table {
@@ -62,6 +63,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
             .into_iter()
             .map(|(id, probe)| Host { id, probe })
             .collect(),
+        ..Table::default()
     }
 }
 

@@ -126,6 +126,8 @@ impl Published {
             traffic: self.port.traffic(),
             connect_times: self.port.connect_times(),
             endpoints: self.port.endpoints(),
+            names: Vec::new(),
+            redirect: false,
         }
     }
 

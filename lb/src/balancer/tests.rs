@@ -34,12 +34,13 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
         prefer_local: false,
         accept_proxy: Vec::new(),
         endpoints: Vec::new(),
+        tls: None,
     };
     let other = ready.port() ^ 1;
     let table = Table {
         version: 1,
         listeners: vec![listener(ready.port()), listener(other)],
-        hosts: Vec::new(),
+        ..Table::default()
     };
     let ack = balancer.set_table(table).await.unwrap().unwrap();
     let reason = format!("cannot listen on {ip}:{other}: this machine does not have the address");

@@ -1,11 +1,6 @@
 //! Keeps duplicates of the listening sockets outside of the balancer.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    net::SocketAddr,
-    os::fd::OwnedFd,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 
 use super::{
     client::{Client, ClientError},
@@ -58,7 +53,7 @@ impl Keeper {
 
     /// Releases the sockets whose listener is not in this table.
     pub fn keep_only(&mut self, table: &Table) {
-        let listed: HashSet<_> = table.listeners.iter().map(|one| one.listen).collect();
+        let listed = table.addresses();
         self.held.retain(|_, held| listed.contains(&held.listen));
     }
 

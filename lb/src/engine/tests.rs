@@ -39,6 +39,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
             state: EndpointState::Ready,
             host: None,
         }],
+        tls: None,
     };
     port.update(&listener, |listed| {
         Arc::new(Endpoint::new(

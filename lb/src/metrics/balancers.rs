@@ -331,6 +331,8 @@ mod tests {
                     sum_us: 2_500,
                 },
                 endpoints: (0..endpoints).map(endpoint).collect(),
+                names: Vec::new(),
+                redirect: false,
             }],
             removed: Vec::new(),
             extension: None,

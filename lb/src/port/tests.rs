@@ -70,6 +70,7 @@ fn listener(endpoints: Vec<table::Endpoint>) -> Listener {
         prefer_local: false,
         accept_proxy: Vec::new(),
         endpoints,
+        tls: None,
     }
 }
 

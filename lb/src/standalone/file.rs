@@ -135,7 +135,7 @@ impl File {
         let table = Table {
             version: 0,
             listeners: listeners.clone(),
-            hosts: Vec::new(),
+            ..Table::default()
         };
         table
             .validate()
@@ -206,7 +206,7 @@ impl File {
         Table {
             version,
             listeners: self.listeners.clone(),
-            hosts: Vec::new(),
+            ..Table::default()
         }
     }
 }
@@ -227,6 +227,7 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
                 ..self::endpoint(endpoint)
             })
             .collect(),
+        tls: None,
     }
 }
 

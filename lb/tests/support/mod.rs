@@ -134,6 +134,7 @@ impl Mesh {
             version: self.version,
             listeners: listeners.to_vec(),
             hosts: self.hosts.clone(),
+            ..Table::default()
         };
         let ack = self.client.set_table(&table).await.unwrap();
         assert_eq!(ack.version, self.version);
@@ -187,6 +188,7 @@ pub(crate) fn listener(port: u16, endpoints: Vec<Endpoint>) -> Listener {
         prefer_local: false,
         accept_proxy: Vec::new(),
         endpoints,
+        tls: None,
     }
 }
 
