@@ -313,8 +313,13 @@ fn place_of(error: &TableError, listeners: &[Spanned<RawListener>]) -> usize {
         // These errors cannot occur with a file.
         TableError::PortZero { .. }
         | TableError::DuplicateHost { .. }
+        | TableError::RedirectPort { .. }
+        | TableError::RedirectTarget { .. }
         | TableError::UnknownHost { .. } => return 0,
-        TableError::DuplicateListener { listen, .. } => (*listen, None),
+        TableError::DuplicateListener { listen, .. }
+        | TableError::DifferentProxies { listen, .. }
+        | TableError::NoName { listen }
+        | TableError::DuplicateName { listen, .. } => (*listen, None),
         TableError::WeightZero { listen, id }
         | TableError::AddressWithoutPort { listen, id, .. }
         | TableError::DuplicateEndpoint { listen, id } => (*listen, Some(id)),
