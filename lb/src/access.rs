@@ -168,8 +168,14 @@ impl Entry {
         self.proxy = self.client.replace(source);
     }
 
+    /// Records the listener that the client's server name has selected.
+    pub(crate) fn note_port(&mut self, port: Arc<Port>) {
+        self.port = port;
+    }
+
+    /// With several HTTP requests, the record has the first time and the last endpoint.
     pub(crate) fn note_connected(&mut self, id: &str, address: SocketAddr) {
-        self.connect_ms = Some(self.elapsed_ms());
+        self.connect_ms.get_or_insert(self.elapsed_ms());
         self.endpoint = Some((id.to_owned(), address));
     }
 

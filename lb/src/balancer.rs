@@ -10,7 +10,7 @@ mod published;
 mod way;
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap},
     net::{IpAddr, SocketAddr},
     os::fd::OwnedFd,
     sync::Arc,
@@ -27,11 +27,12 @@ use crate::{
     clock::now_ms,
     engine::Workers,
     event::Event,
-    port::{Endpoint, find_removed},
+    https::Https,
+    port::{Endpoint, Port},
     settings::Settings,
     shared::Shared,
     status::{Ack, PortError, ProgramFile, RemovedEndpoint, Status, Summary},
-    table::{ListenAddress, Listener, Table, TableError},
+    table::{ListenAddress, Table, TableError},
 };
 
 /// Maximum number of queued commands. Each sender waits for its answer, so the
@@ -153,6 +154,7 @@ pub(crate) fn spawn(
 ) -> Handle {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let balancer = Balancer {
+        https: Arc::new(Https::new(Arc::clone(&shared), workers.count())),
         shared,
         workers,
         chooser,
@@ -164,6 +166,7 @@ pub(crate) fn spawn(
         weak: WeakHandle(sender.downgrade()),
         removed: Vec::new(),
         told_errors: Vec::new(),
+        has_unbound: false,
         retry_at: Instant::now(),
         shutting_down: false,
         started_at_ms: now_ms(),
@@ -175,6 +178,7 @@ pub(crate) fn spawn(
 struct Balancer {
     shared: Arc<Shared>,
     workers: Arc<Workers>,
+    https: Arc<Https>,
     /// Connections of an extension count at their endpoints, too.
     chooser: Chooser,
     ingress: Vec<IpAddr>,
@@ -189,6 +193,8 @@ struct Balancer {
     removed: Vec<Arc<Endpoint>>,
     /// The port errors that subscribers were last told.
     told_errors: Vec<PortError>,
+    /// Whether a port is not bound. Unlike the errors, this includes redirects.
+    has_unbound: bool,
     /// When to retry ports that are not bound.
     retry_at: Instant,
     shutting_down: bool,
@@ -200,7 +206,7 @@ impl Balancer {
         loop {
             let command = tokio::select! {
                 command = commands.recv() => command,
-                () = sleep_until(self.retry_at), if !self.told_errors.is_empty() => {
+                () = sleep_until(self.retry_at), if self.has_unbound => {
                     self.retry_failed().await;
                     continue;
                 }
@@ -253,9 +259,7 @@ impl Balancer {
         self.removed.retain(|endpoint| endpoint.active() > 0);
         self.hosts.take_over(&table, &self.shared, &self.weak);
         let closes_ports = self.close_unlisted(&table);
-        for listener in &table.listeners {
-            self.update(listener);
-        }
+        self.update(&table);
         self.version = table.version;
         // A balancer that shuts down still learns which endpoints drain:
         // connections that it has accepted may not have chosen an endpoint yet, and
@@ -284,55 +288,57 @@ impl Balancer {
 
     /// Closes the ports that the table does not list. Returns whether there were any.
     fn close_unlisted(&mut self, table: &Table) -> bool {
-        let listed: HashSet<_> = table.listeners.iter().map(|one| one.listen).collect();
-        let gone: Vec<Published> = self
+        let listed = table.addresses();
+        let before = self.published.len();
+        for (_, mut gone) in self
             .published
             .extract_if(.., |listen, _| !listed.contains(listen))
-            .map(|(_, published)| published)
-            .collect();
-        for published in &gone {
-            // Stop choices first, because a connection may be between its accept
-            // and its choice.
-            let endpoints = published.port().clear();
-            self.removed
-                .extend(endpoints.into_iter().filter(|e| e.active() > 0));
+        {
+            gone.vacate(None, &mut self.removed);
         }
-        !gone.is_empty()
+        self.published.len() < before
     }
 
-    fn update(&mut self, listener: &Listener) {
-        let shared = &self.shared;
-        let removed = &mut self.removed;
-        let hosts = &self.hosts;
-        let published = self
-            .published
-            .entry(listener.listen)
-            .or_insert_with(|| Published::new(listener.listen, Arc::clone(shared)));
-        // Hosts are looked up again even if the listener is unchanged, because the
-        // table may have new hosts.
-        if !published.is_news(listener) {
-            published
-                .port()
-                .set_hosts(|id| hosts.get(id).cloned(), listener);
-            return;
+    fn update(&mut self, table: &Table) {
+        self.https.set_certificates(table);
+        let new = |listen: &ListenAddress| Published::new(*listen, Arc::clone(&self.shared));
+        let mut by_address: HashMap<_, Vec<_>> = HashMap::new();
+        for listener in &table.listeners {
+            by_address
+                .entry(listener.listen)
+                .or_default()
+                .push(listener);
         }
-        let dropped = published.port().update(listener, |listed| {
-            find_removed(removed, listener.listen, listed).unwrap_or_else(|| {
-                let key = shared.next_key();
-                let events = shared.events.clone();
-                Arc::new(Endpoint::new(key, listener.listen, listed, events))
-            })
-        });
-        published
-            .port()
-            .set_hosts(|id| hosts.get(id).cloned(), listener);
-        removed.extend(dropped.into_iter().filter(|endpoint| endpoint.active() > 0));
+        for (listen, listed) in by_address {
+            let published = self.published.entry(listen).or_insert_with_key(new);
+            published.update(&listed, &self.https, &mut self.removed);
+            // Hosts are looked up again even if the listener is unchanged, because the
+            // table may have new hosts.
+            for (listener, port) in published.listeners() {
+                port.set_hosts(|id| self.hosts.get(id).cloned(), listener);
+            }
+        }
+        for redirect in &table.redirects {
+            let target = self.published.get(&redirect.to).and_then(Published::front);
+            let published = self
+                .published
+                .entry(redirect.listen)
+                .or_insert_with_key(new);
+            published.vacate(target.map(|front| front.redirecting()), &mut self.removed);
+        }
+        self.https.close_unwanted();
+    }
+
+    /// The ports of all listeners.
+    fn ports(&self) -> impl Iterator<Item = &Port> {
+        let listeners = self.published.values().flat_map(Published::listeners);
+        listeners.map(|(_, port)| &**port)
     }
 
     fn note_host(&self, id: &str) {
         if let Some(host) = self.hosts.get(id) {
-            for published in self.published.values() {
-                published.port().note_host(host);
+            for port in self.ports() {
+                port.note_host(host);
             }
         }
     }
@@ -344,7 +350,7 @@ impl Balancer {
             published.bind_new(&self.ingress, &mut self.inherited);
         }
         self.inherited.clear();
-        if self.told_errors.is_empty() {
+        if !self.has_unbound {
             self.retry_at = Instant::now() + self.shared.timeouts.bind_retry;
         }
         self.tell_errors();
@@ -371,9 +377,11 @@ impl Balancer {
 
     /// Reports which ports are not bound, if that has changed.
     fn tell_errors(&mut self) {
+        self.has_unbound = self.published.values().any(|one| one.error().is_some());
         let errors: Vec<PortError> = self
             .published
             .values()
+            .filter(|published| !published.is_redirect())
             .filter_map(Published::error)
             .collect();
         if errors != self.told_errors {
@@ -388,12 +396,14 @@ impl Balancer {
     async fn stop_listening(&mut self) {
         self.shutting_down = true;
         // No more retries: the balancer is shutting down and binds nothing.
+        self.has_unbound = false;
         self.told_errors.clear();
         for published in self.published.values_mut() {
             published.stop_listening();
         }
         self.inherited.clear();
         self.publish().await;
+        self.https.part();
         self.shared.events.publish(Event::ShuttingDown);
     }
 
@@ -415,8 +425,7 @@ impl Balancer {
 
     fn summary(&mut self) -> Summary {
         let removed = self.removed_in_use();
-        let published = self.published.values();
-        let draining = published.flat_map(|published| published.port().draining());
+        let draining = self.ports().flat_map(Port::draining);
         Summary {
             table_version: self.version,
             port_errors: self.told_errors.clone(),
@@ -445,7 +454,11 @@ impl Balancer {
             buffered: self.shared.budget.held() as u64,
             access_log_dropped: self.shared.access_log_dropped(),
             settings: self.shared.in_force(),
-            listeners: self.published.values().map(Published::status).collect(),
+            listeners: self
+                .published
+                .values()
+                .flat_map(Published::status)
+                .collect(),
             removed,
             extension: None,
         }

@@ -41,8 +41,8 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::epoll::Epoll;
 use self::mailbox::Mailbox;
+pub(crate) use self::{epoll::Epoll, tcp_info::TcpInfoReader};
 use crate::{port::Port, shared::Shared, syscall};
 
 /// Pause before a failed engine is created again.
@@ -122,6 +122,10 @@ impl Workers {
             workers.lock_threads().push(thread);
         }
         Ok(workers)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.mailboxes.len()
     }
 
     /// Makes every thread listen on exactly these sockets. Once this returns,

@@ -20,6 +20,7 @@
 //! * `connection`: one forwarded connection as a pure state machine;
 //! * `engine`: the data path, threads that run these state machines on real sockets; another
 //!   engine can replace it without changes to the rest;
+//! * `https`: ports that end TLS, on separate threads;
 //! * `syscall`: the engine's system calls, in which tests can inject faults;
 //! * [`proxy`]: the PROXY protocol, which carries the client's address;
 //! * `budget` and `sources`: the memory limit for all connections, and the connection limits
@@ -64,6 +65,7 @@ mod extension;
 pub mod fuzzing;
 mod health;
 mod host;
+mod https;
 pub mod metrics;
 pub mod network;
 pub mod pages;

@@ -100,7 +100,7 @@ impl Answer {
         }
     }
 
-    fn into_response(self) -> Response<Full<Bytes>> {
+    pub(crate) fn into_response(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::from(self.text));
         *response.status_mut() = self.status;
         let content_type = HeaderValue::from_static(self.content_type);

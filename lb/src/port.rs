@@ -17,7 +17,7 @@ use std::{
     },
 };
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 
 use self::endpoint::Counters;
 pub(crate) use self::endpoint::{Endpoint, Lease, find_removed};
@@ -26,6 +26,7 @@ use crate::{
     event::{Event, Hub},
     health::{Change, Ejection, Health, Outcome},
     host::{Host, REASON as HOST_LOST},
+    https::Front,
     network::Network,
     proxy,
     random::random,
@@ -46,6 +47,8 @@ pub(crate) struct Port {
     /// Separate from the choice, because it is needed before an endpoint is
     /// chosen.
     edge: ArcSwap<Edge>,
+    /// Set if the port ends TLS or redirects. Each of its listeners then has a separate `Port`.
+    front: ArcSwapOption<Front>,
     events: Hub,
     choice: Mutex<Choice>,
 }
@@ -104,6 +107,7 @@ impl Port {
             refused: AtomicU64::new(0),
             shed: AtomicU64::new(0),
             edge: ArcSwap::default(),
+            front: ArcSwapOption::empty(),
             events,
             choice: Mutex::new(Choice {
                 policy: Policy::default(),
@@ -231,6 +235,19 @@ impl Port {
             tracked.proxy_protocol,
             Arc::clone(&self.counters),
         ))
+    }
+
+    /// Prefers an endpoint that was not tried. If there is none, retries an
+    /// endpoint that did not answer, because a SYN may have been lost. An
+    /// endpoint that refused will refuse again, so it is not retried.
+    pub(crate) fn choose_again(
+        &self,
+        failed: &[EndpointKey],
+        refused: &[EndpointKey],
+        source: impl Fn() -> Option<IpAddr>,
+    ) -> Option<Lease> {
+        self.choose(failed, &source)
+            .or_else(|| self.choose(refused, &source))
     }
 
     /// Records the outcome of a connect. If this returns `Some`, the caller must
@@ -363,6 +380,18 @@ impl Port {
     /// The settings that are needed before an endpoint is chosen.
     pub(crate) fn edge(&self) -> Guard<Arc<Edge>> {
         self.edge.load()
+    }
+
+    pub(crate) fn front(&self) -> Option<Arc<Front>> {
+        self.front.load_full()
+    }
+
+    pub(crate) fn set_front(&self, front: Option<Front>) {
+        if front.is_some() {
+            // The access log must not name the service of an earlier table.
+            self.edge.store(Arc::default());
+        }
+        self.front.store(front.map(Arc::new));
     }
 
     /// Counts a connection that was reset because it held too much memory.

@@ -4,12 +4,13 @@ mod connect;
 
 use std::{sync::Arc, time::Duration};
 
-pub(crate) use self::connect::{connect, connect_through};
+pub(crate) use self::connect::{connect, connect_through, open, open_through};
 use crate::{
     health::{Outcome, probe_delay},
-    port::{Port, ProbeTarget},
+    port::{Lease, Port, ProbeTarget},
     random::random,
     shared::Shared,
+    socket::ConnectError,
 };
 
 /// Maximum time for a probe's handshake. Longer than a client's first attempt, because no client
@@ -61,9 +62,9 @@ impl Probing {
 }
 
 /// Probes until the endpoint is restored, drained or removed.
-pub(crate) fn spawn(port: Arc<Port>, shared: Arc<Shared>, target: ProbeTarget) {
+fn spawn(port: Arc<Port>, shared: Arc<Shared>, target: ProbeTarget) {
     let abort = shared.abort.clone();
-    let probes = shared.probes.clone();
+    let probes = shared.tasks.clone();
     let runtime = shared.runtime.clone();
     let mut probing = Probing::new(port, shared, target);
     let task = abort.run_until_cancelled_owned(async move {
@@ -85,4 +86,39 @@ pub(crate) fn spawn(port: Arc<Port>, shared: Arc<Shared>, target: ProbeTarget) {
         }
     });
     probes.spawn_on(task, &runtime);
+}
+
+/// How a connect was attempted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// To the endpoint's address, so a failure raises doubts about direct connections to the host.
+    Direct,
+    Other,
+}
+
+/// Records a client's failed connect, and starts a prober if this ejects the endpoint.
+pub(crate) fn note_failure(
+    port: &Arc<Port>,
+    shared: &Arc<Shared>,
+    lease: &Lease,
+    error: &ConnectError,
+    way: Way,
+) {
+    let endpoint = lease.endpoint();
+    tracing::debug!(
+        port = %endpoint.listen,
+        endpoint = endpoint.id,
+        address = %endpoint.address,
+        %error,
+        "connect failed"
+    );
+    lease.count_failure();
+    if way == Way::Direct && error.outcome().is_some() {
+        endpoint.note_direct_failure(lease.proxy_protocol(), lease.begun());
+    }
+    if let Some(outcome) = error.outcome()
+        && let Some(target) = port.observe(endpoint.key, outcome, &error.to_string())
+    {
+        spawn(Arc::clone(port), Arc::clone(shared), target);
+    }
 }

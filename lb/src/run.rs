@@ -230,8 +230,8 @@ impl Running {
         }
         self.shared.abort.cancel();
         self.workers.end().await;
-        self.shared.probes.close();
-        self.shared.probes.wait().await;
+        self.shared.tasks.close();
+        self.shared.tasks.wait().await;
         tracing::info!("balancer ended");
     }
 

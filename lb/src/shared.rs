@@ -44,8 +44,8 @@ pub(crate) struct Shared {
     access_log_dropped: Arc<AtomicU64>,
     /// Maximum number of client connections if the settings do not specify it.
     default_connections: usize,
-    /// Running probes; only the shutdown waits for them.
-    pub(crate) probes: TaskTracker,
+    /// Running probes and threads for HTTPS; only the shutdown waits for them.
+    pub(crate) tasks: TaskTracker,
     /// Cancelled when the process ends.
     pub(crate) abort: CancellationToken,
     /// Ports that the kernel uses as source ports.
@@ -96,7 +96,7 @@ impl Shared {
             access: ArcSwapOption::empty(),
             access_log_dropped: Arc::default(),
             default_connections,
-            probes: TaskTracker::new(),
+            tasks: TaskTracker::new(),
             abort: CancellationToken::new(),
             ephemeral_ports: ephemeral_ports(),
             runtime: Handle::current(),
@@ -190,6 +190,12 @@ impl Room {
         // Dropped immediately if the limit was already reached.
         let permit = Permit(Arc::clone(self));
         (before < self.limit()).then_some(permit)
+    }
+
+    /// Reserves a place for an additional connection to an endpoint. The last quarter is left to
+    /// new clients.
+    pub(crate) fn take_spare(self: &Arc<Self>) -> Option<Permit> {
+        (self.taken() < self.limit() / 4 * 3).then(|| self.take())?
     }
 
     fn limit(&self) -> usize {

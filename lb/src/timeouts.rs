@@ -13,6 +13,16 @@ pub struct Timeouts {
     pub bypass: Duration,
     /// For the complete PROXY header of a client that must send one.
     pub proxy_header: Duration,
+    /// For a client's TLS handshake.
+    pub handshake: Duration,
+    /// For the complete head of an HTTP client's next request. The balancer then closes the
+    /// connection, and resets it if this takes as long again.
+    pub request: Duration,
+    /// Replaces `request` for HTTP/1.1 once the balancer has stopped listening.
+    pub parting: Duration,
+    /// How long an idle HTTP connection to an endpoint is kept. The default is below the limits of
+    /// common servers (gunicorn: 2 s), so that they do not close it just as a request is sent.
+    pub kept: Duration,
     /// Interval between two checks whether the peers of a connection still acknowledge data.
     pub inspect: Duration,
     /// How long a peer may leave sent data or window probes without any answer. The defaults of
@@ -35,6 +45,10 @@ impl Default for Timeouts {
             connect: Duration::from_millis(250),
             bypass: Duration::from_secs(30),
             proxy_header: Duration::from_secs(5),
+            handshake: Duration::from_secs(10),
+            request: Duration::from_secs(75),
+            parting: Duration::from_secs(3),
+            kept: Duration::from_secs(1),
             inspect: Duration::from_secs(20),
             unacknowledged: Duration::from_secs(30),
             probe_min: Duration::from_millis(200),

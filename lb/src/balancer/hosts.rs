@@ -116,7 +116,7 @@ fn ask(id: &str, probe: SocketAddr, shared: &Arc<Shared>, told: WeakHandle) -> A
     let asking =
         async move { tokio::join!(prober.ask_for_ever(told), prober.settle_doubts(doubts)) };
     let asking = stop.clone().run_until_cancelled_owned(asking);
-    shared.probes.spawn_on(asking, &shared.runtime);
+    shared.tasks.spawn_on(asking, &shared.runtime);
     Asked { host, stop }
 }
 

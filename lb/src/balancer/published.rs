@@ -12,7 +12,8 @@ use crate::{
     balancer::Inherited,
     bind::listen,
     engine::Listening,
-    port::Port,
+    https::{Front, Https},
+    port::{Endpoint, Port, find_removed},
     shared::Shared,
     status::{ListenerStatus, PortError},
     table::{ListenAddress, Listener, Protocol},
@@ -31,8 +32,9 @@ enum Binding {
 #[derive(Debug)]
 pub(super) struct Published {
     listen: ListenAddress,
-    /// The port's entry in the current table.
-    listener: Option<Listener>,
+    /// The port's entries in the current table; none for a redirect.
+    listeners: Vec<(Listener, Arc<Port>)>,
+    /// Gets the accepted clients. A listener without TLS uses it for its endpoints, too.
     port: Arc<Port>,
     shared: Arc<Shared>,
     bindings: BTreeMap<IpAddr, Binding>,
@@ -42,25 +44,70 @@ impl Published {
     pub(super) fn new(listen: ListenAddress, shared: Arc<Shared>) -> Self {
         Self {
             listen,
-            listener: None,
+            listeners: Vec::new(),
             port: Arc::new(Port::new(listen, shared.events.clone())),
             shared,
             bindings: BTreeMap::new(),
         }
     }
 
-    /// Stores the listener from the table and returns whether it changed. Most
-    /// tables change one port out of a thousand.
-    pub(super) fn is_news(&mut self, listener: &Listener) -> bool {
-        if self.listener.as_ref() == Some(listener) {
-            return false;
+    /// Applies the table's listeners for this address. `removed` has the endpoints that are in
+    /// no table but still have connections.
+    pub(super) fn update(
+        &mut self,
+        listed: &[&Listener],
+        https: &Arc<Https>,
+        removed: &mut Vec<Arc<Endpoint>>,
+    ) {
+        // Most tables change one port out of a thousand.
+        if self
+            .listeners
+            .iter()
+            .map(|(known, _)| known)
+            .eq(listed.iter().copied())
+        {
+            return;
         }
-        self.listener = Some(listener.clone());
-        true
+        let mut before = std::mem::take(&mut self.listeners);
+        let (listen, shared) = (self.listen, &self.shared);
+        for &listener in listed {
+            let known = before
+                .iter()
+                .position(|(known, _)| continues(known, listener));
+            let port = match known {
+                Some(index) => before.remove(index).1,
+                None if listener.tls.is_none() => Arc::clone(&self.port),
+                None => Arc::new(Port::new(listen, shared.events.clone())),
+            };
+            let dropped = port.update(listener, |listed| {
+                find_removed(removed, listen, listed).unwrap_or_else(|| {
+                    let events = shared.events.clone();
+                    Arc::new(Endpoint::new(shared.next_key(), listen, listed, events))
+                })
+            });
+            removed.extend(dropped.into_iter().filter(|one| one.active() > 0));
+            self.listeners.push((listener.clone(), port));
+        }
+        self.port.set_front(Front::new(https, &self.listeners));
+        clear(before, removed);
     }
 
-    pub(super) fn port(&self) -> &Port {
-        &self.port
+    /// Removes all listeners. The port then redirects with this front, or serves no client.
+    pub(super) fn vacate(&mut self, redirect: Option<Front>, removed: &mut Vec<Arc<Endpoint>>) {
+        self.port.set_front(redirect);
+        clear(std::mem::take(&mut self.listeners), removed);
+    }
+
+    pub(super) fn listeners(&self) -> &[(Listener, Arc<Port>)] {
+        &self.listeners
+    }
+
+    pub(super) fn front(&self) -> Option<Arc<Front>> {
+        self.port.front()
+    }
+
+    pub(super) fn is_redirect(&self) -> bool {
+        self.listeners.is_empty()
     }
 
     /// Binds the addresses that were not tried yet: the listener's own, or those in
@@ -104,30 +151,37 @@ impl Published {
         })
     }
 
-    pub(super) fn status(&self) -> ListenerStatus {
+    /// One entry for each listener, or one for the redirect.
+    pub(super) fn status(&self) -> Vec<ListenerStatus> {
+        if let Some(names) = self.front().and_then(|front| front.redirected_names()) {
+            return vec![self.status_of(&self.port, names)];
+        }
+        let listeners = self.listeners.iter();
+        listeners
+            .map(|(listener, port)| self.status_of(port, listener.names().to_vec()))
+            .collect()
+    }
+
+    fn status_of(&self, port: &Port, names: Vec<String>) -> ListenerStatus {
         let bound = self.bindings.values().filter_map(|binding| match binding {
             Binding::Bound(address, _) => Some(*address),
             Binding::NotNeeded | Binding::Failed(_) => None,
         });
         ListenerStatus {
             listen: self.listen,
-            service: self
-                .listener
-                .as_ref()
-                .map(|listener| listener.service.clone())
-                .unwrap_or_default(),
+            service: port.edge().service.clone(),
             bound: bound.collect(),
             error: self.error().map(|error| error.reason),
-            accepted: self.port.accepted(),
-            unserved: self.port.unserved(),
-            refused: self.port.refused(),
-            shed: self.port.shed(),
-            panicking: self.port.is_panicking(),
-            traffic: self.port.traffic(),
-            connect_times: self.port.connect_times(),
-            endpoints: self.port.endpoints(),
-            names: Vec::new(),
-            redirect: false,
+            accepted: port.accepted(),
+            unserved: port.unserved(),
+            refused: port.refused(),
+            shed: port.shed(),
+            panicking: port.is_panicking(),
+            traffic: port.traffic(),
+            connect_times: port.connect_times(),
+            endpoints: port.endpoints(),
+            names,
+            redirect: self.is_redirect(),
         }
     }
 
@@ -181,6 +235,25 @@ impl Published {
             Err(error) => Binding::Failed(explain(address, &error)),
         }
     }
+}
+
+/// Whether a listener takes over the counters and the health of an earlier one.
+fn continues(earlier: &Listener, later: &Listener) -> bool {
+    let shares_name = || {
+        earlier
+            .names()
+            .iter()
+            .any(|name| later.names().contains(name))
+    };
+    (earlier.tls.is_none() && later.tls.is_none())
+        || (earlier.service == later.service && shares_name())
+}
+
+/// Stops the choices of listeners that have left the table, because a connection may be between
+/// its accept and its choice.
+fn clear(listeners: Vec<(Listener, Arc<Port>)>, removed: &mut Vec<Arc<Endpoint>>) {
+    let endpoints = listeners.into_iter().flat_map(|(_, port)| port.clear());
+    removed.extend(endpoints.filter(|endpoint| endpoint.active() > 0));
 }
 
 /// The error text for the user: the address, the cause, and what to do.

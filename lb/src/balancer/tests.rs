@@ -3,7 +3,11 @@
 use socket2::{Domain, Socket, Type};
 
 use super::*;
-use crate::{engine::Epoll, table::Policy, timeouts::Timeouts};
+use crate::{
+    engine::Epoll,
+    table::{Listener, Policy},
+    timeouts::Timeouts,
+};
 
 /// The process that hands it over may have privileges that the balancer lacks.
 #[tokio::test]

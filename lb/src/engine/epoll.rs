@@ -173,6 +173,9 @@ impl Epoll {
     }
 
     fn begin(&mut self, arrival: Arrival) {
+        if let Some(front) = arrival.port.front() {
+            return front.serve(arrival.client, arrival.port, arrival.permit);
+        }
         let Some(slot) = Slot::new(arrival, &self.tools) else {
             self.acceptor.resume_if_room(&self.tools);
             return;

@@ -50,7 +50,7 @@ const WRITE_QUEUE_AT: usize = 16 + 4 + 48 + 8;
 
 /// Queries the kernel. The netlink socket is opened with the first query.
 #[derive(Debug, Default)]
-pub(super) struct TcpInfoReader {
+pub(crate) struct TcpInfoReader {
     netlink: Option<OwnedFd>,
 }
 
@@ -68,7 +68,7 @@ impl TcpInfoReader {
     /// The worst finding among a connection's sockets. A peer may leave data
     /// unacknowledged for `limit_ms`. If the kernel does not answer, the result is
     /// [`Finding::Quiet`], and the kernel's retransmission limit decides.
-    pub(super) fn inspect<S: AsFd>(
+    pub(crate) fn inspect<S: AsFd>(
         &mut self,
         sockets: impl Iterator<Item = S>,
         limit_ms: u64,

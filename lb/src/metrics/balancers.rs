@@ -227,6 +227,9 @@ fn port_labels(listener: &ListenerStatus) -> Labels {
         ("port".to_owned(), listen.port.to_string()),
         ("service".to_owned(), listener.service.clone()),
     ];
+    // A service can have several listeners on one port, but they have no name in common.
+    let name = listener.names.first().filter(|_| !listener.redirect);
+    labels.extend(name.map(|name| ("name".to_owned(), name.clone())));
     // Not `address`, which is the endpoint's.
     labels.extend(
         listen

@@ -140,6 +140,10 @@ impl Endpoint {
         self.tell_if_drained();
     }
 
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::SeqCst)
+    }
+
     /// Marks that the endpoint may get connections again.
     pub(crate) fn stay(&self) {
         self.leaving.store(false, Ordering::SeqCst);
@@ -204,7 +208,7 @@ impl Lease {
         }
     }
 
-    pub(crate) fn endpoint(&self) -> &Endpoint {
+    pub(crate) fn endpoint(&self) -> &Arc<Endpoint> {
         &self.endpoint
     }
 

@@ -1,4 +1,4 @@
-//! Connects to an address only to see whether it answers.
+//! Connects to an address on tokio, mostly to see whether it answers.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -18,6 +18,27 @@ pub(crate) async fn connect(
     greeting: Option<proxy::Version>,
     timeout: Duration,
 ) -> Result<(), ConnectError> {
+    let stream = open(address, timeout).await?;
+    leave(stream, greeting).await;
+    Ok(())
+}
+
+/// Does the same with a connection through the extension.
+pub(crate) async fn connect_through(
+    connecting: Connecting,
+    greeting: Option<proxy::Version>,
+    timeout: Duration,
+) -> Result<(), ConnectError> {
+    let stream = open_through(connecting, timeout).await?;
+    leave(stream, greeting).await;
+    Ok(())
+}
+
+/// Connects and keeps the connection.
+pub(crate) async fn open(
+    address: SocketAddr,
+    timeout: Duration,
+) -> Result<TcpStream, ConnectError> {
     let stream = tokio::time::timeout(timeout, TcpStream::connect(address))
         .await
         .map_err(|_| ConnectError::TimedOut(timeout))?
@@ -29,22 +50,18 @@ pub(crate) async fn connect(
         // No process listens there: the kernel has connected the socket to itself.
         return Err(ConnectError::Refused);
     }
-    leave(stream, greeting).await;
-    Ok(())
+    Ok(stream)
 }
 
-/// Does the same with a connection through the extension.
-pub(crate) async fn connect_through(
+/// Does the same through the extension.
+pub(crate) async fn open_through(
     connecting: Connecting,
-    greeting: Option<proxy::Version>,
     timeout: Duration,
-) -> Result<(), ConnectError> {
+) -> Result<TcpStream, ConnectError> {
     let socket = tokio::time::timeout(timeout, connecting)
         .await
         .map_err(|_| ConnectError::TimedOut(timeout))??;
-    let stream = TcpStream::from_std(socket.into()).map_err(ConnectError::Local)?;
-    leave(stream, greeting).await;
-    Ok(())
+    TcpStream::from_std(socket.into()).map_err(ConnectError::Local)
 }
 
 async fn leave(mut stream: TcpStream, greeting: Option<proxy::Version>) {

@@ -9,7 +9,7 @@ use toml::{
 };
 
 /// Allowed values for each key.
-const ALLOWED: [(&str, &str); 31] = [
+const ALLOWED: [(&str, &str); 35] = [
     (
         "accept_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -22,6 +22,7 @@ const ALLOWED: [(&str, &str); 31] = [
         "address",
         "an IP address and a port, as in \"10.0.0.1:8080\" or \"[fd00::1]:8080\"",
     ),
+    ("certificate", PATH),
     ("connect_ms", MILLISECONDS),
     ("control", PATH),
     ("draining", YES_OR_NO),
@@ -46,6 +47,10 @@ const ALLOWED: [(&str, &str); 31] = [
         "metrics",
         "an IP address and a port from 1, as in \"127.0.0.1:9900\"",
     ),
+    (
+        "names",
+        "host names, as in [\"example.com\", \"*.example.com\"]",
+    ),
     ("path", PATH),
     (
         "policy",
@@ -55,9 +60,14 @@ const ALLOWED: [(&str, &str); 31] = [
     ("prefer_local", YES_OR_NO),
     ("proxy_header_ms", MILLISECONDS),
     ("proxy_protocol", "\"v1\" or \"v2\""),
+    ("raw", YES_OR_NO),
     ("service", TEXT),
     ("threads", ONE_OR_MORE),
     ("timeouts", "a table that begins with [timeouts]"),
+    (
+        "tls",
+        "a table, as in { names = [\"example.com\"], certificate = \"/etc/site.pem\" }",
+    ),
     ("weight", UP_TO_32_BITS),
 ];
 

@@ -1,6 +1,7 @@
 //! The configuration file: its format, and the positions of its errors.
 
 use std::{
+    fmt::Display,
     net::{IpAddr, SocketAddr},
     num::{NonZeroU16, NonZeroU32, NonZeroU64, NonZeroUsize},
     path::{Path, PathBuf},
@@ -13,12 +14,16 @@ use toml::Spanned;
 use super::{FileError, config_error, page};
 use crate::{
     access::AccessLog,
+    https::check_certificate,
     network::Network,
     proxy,
     run::Config,
     settings::{Settings, SilenceLimits},
     sources::SourceLimits,
-    table::{Endpoint, EndpointState, ListenAddress, Listener, Policy, Table, TableError},
+    table::{
+        Certificate, Endpoint, EndpointState, ListenAddress, Listener, Policy, Table, TableError,
+        Tls,
+    },
 };
 
 /// A valid file.
@@ -28,7 +33,7 @@ pub(super) struct File {
     pub(super) settings: Settings,
     /// Address of the Prometheus page.
     pub(super) metrics: Option<SocketAddr>,
-    listeners: Vec<Listener>,
+    table: Table,
 }
 
 /// The settings that only apply at the start.
@@ -84,8 +89,18 @@ struct RawListener {
     proxy_protocol: Option<proxy::Version>,
     #[serde(default)]
     accept_proxy: Vec<Network>,
+    tls: Option<RawTls>,
     #[serde(default)]
     endpoints: Vec<Spanned<RawEndpoint>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawTls {
+    names: Vec<String>,
+    certificate: Spanned<PathBuf>,
+    #[serde(default)]
+    raw: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -111,6 +126,22 @@ impl RawListener {
     }
 }
 
+impl RawTls {
+    fn names(&self) -> Vec<String> {
+        self.names.iter().map(|name| name.to_lowercase()).collect()
+    }
+
+    /// Reads and checks the certificate's file. An error has its offset and description.
+    fn certificate(&self) -> Result<Certificate, (usize, String)> {
+        let (path, at) = (self.certificate.get_ref(), self.certificate.span().start);
+        let flaw = |reason: &dyn Display| (at, format!("certificate = {path:?}: {reason}"));
+        let pem = std::fs::read_to_string(path).map_err(|error| flaw(&error))?;
+        check_certificate(&pem).map_err(|error| flaw(&error))?;
+        let names = self.names();
+        Ok(Certificate { names, pem })
+    }
+}
+
 fn one() -> u32 {
     1
 }
@@ -132,9 +163,11 @@ impl File {
     fn parse(text: &str) -> Result<Self, (usize, String)> {
         let raw: RawFile = toml::from_str(text).map_err(|error| config_error::of(text, &error))?;
         let listeners: Vec<Listener> = raw.listeners.iter().map(listener).collect();
+        let secured = raw.listeners.iter().flat_map(|one| &one.get_ref().tls);
         let table = Table {
             version: 0,
             listeners: listeners.clone(),
+            certificates: secured.map(RawTls::certificate).collect::<Result<_, _>>()?,
             ..Table::default()
         };
         table
@@ -174,7 +207,7 @@ impl File {
                 },
                 access_log: raw.access_log,
             },
-            listeners,
+            table,
         })
     }
 
@@ -205,8 +238,7 @@ impl File {
     pub(super) fn table(&self, version: u64) -> Table {
         Table {
             version,
-            listeners: self.listeners.clone(),
-            ..Table::default()
+            ..self.table.clone()
         }
     }
 }
@@ -227,7 +259,10 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
                 ..self::endpoint(endpoint)
             })
             .collect(),
-        tls: None,
+        tls: raw.tls.as_ref().map(|tls| Tls {
+            names: tls.names(),
+            raw: tls.raw,
+        }),
     }
 }
 
@@ -324,17 +359,17 @@ fn place_of(error: &TableError, listeners: &[Spanned<RawListener>]) -> usize {
         | TableError::AddressWithoutPort { listen, id, .. }
         | TableError::DuplicateEndpoint { listen, id } => (*listen, Some(id)),
     };
-    let Some(listener) = listeners
+    let mut sharing = listeners
         .iter()
-        .rfind(|listener| listener.get_ref().listen() == listen)
-    else {
-        return 0;
+        .filter(|one| one.get_ref().listen() == listen);
+    let span = match id {
+        None => sharing.next_back().map(Spanned::span),
+        Some(id) => sharing
+            .flat_map(|listener| &listener.get_ref().endpoints)
+            .rfind(|one| endpoint(one).id == *id)
+            .map(Spanned::span),
     };
-    let found = id.and_then(|id| {
-        let endpoints = &listener.get_ref().endpoints;
-        endpoints.iter().rfind(|one| endpoint(one).id == *id)
-    });
-    found.map_or(listener.span().start, |endpoint| endpoint.span().start)
+    span.map_or(0, |span| span.start)
 }
 
 fn line_of(text: &str, at: usize) -> usize {

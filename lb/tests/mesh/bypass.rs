@@ -25,6 +25,7 @@ use tokio::{
     time::sleep,
 };
 
+use crate::https::{Site, get, web};
 use crate::support::{
     Backend, Mesh, Refusing, Silent, assert_reset, fetch, listener, own_ip, own_port, ready as at,
     reset, say, until,
@@ -221,4 +222,15 @@ async fn resets_pass_and_a_refusal_is_retried_elsewhere() {
         assert_reset(&mut client).await;
     }
     mesh.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn https_requests_use_the_extension() {
+    let behind = web("bypass").await;
+    let (closed, probe) = (Silent::new(), Refusing::new());
+    let bypass = Bypass::new([("a", behind.address)]);
+    let mut site = Site::on(Mesh::start_extended(|_| {}, Some(bypass)).await).await;
+    site.table.hosts = host(probe.address);
+    site.set_endpoints(vec![on_host("a", closed.address)]).await;
+    assert_eq!(get(&mut site.http1().await, "a.test").await, "bypass");
 }

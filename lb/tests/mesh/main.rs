@@ -14,6 +14,7 @@ mod failures;
 mod handover;
 mod hostile;
 mod hosts;
+mod https;
 mod lifecycle;
 mod local;
 mod policies;

@@ -196,7 +196,11 @@ fn listeners_share_a_port_on_different_addresses() {
     );
     let text = GOOD.replacen("port = 81", &elsewhere("127.0.0.2"), 1);
     let file = File::parse(&text).unwrap();
-    let found = file.listeners.iter().map(|one| one.listen.to_string());
+    let found = file
+        .table
+        .listeners
+        .iter()
+        .map(|one| one.listen.to_string());
     assert_eq!(found.collect::<Vec<_>>(), ["80", "127.0.0.2:80"]);
 }
 
@@ -233,7 +237,7 @@ fn every_key_says_what_it_may_be() {
                  access_log metrics timeouts listeners";
     let timeouts = "connect_ms proxy_header_ms";
     let listener =
-        "port listen_address service policy prefer_local proxy_protocol accept_proxy endpoints";
+        "port listen_address service policy prefer_local proxy_protocol accept_proxy endpoints tls";
     let endpoint = "address id weight local proxy_protocol draining";
     for (head, keys) in [
         ("", fixed),
@@ -243,6 +247,7 @@ fn every_key_says_what_it_may_be() {
             "[[listeners]]\nport = 80\n[[listeners.endpoints]]\n",
             endpoint,
         ),
+        ("[[listeners]]\ntls.", "names certificate raw"),
         ("access_log.", "path format"),
     ] {
         for key in keys.split_whitespace() {
@@ -252,4 +257,22 @@ fn every_key_says_what_it_may_be() {
             assert!(found.starts_with(&expected), "{text}: {found}");
         }
     }
+}
+
+#[test]
+fn a_certificate_is_read_and_checked() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path();
+    let tls = format!("port = 81\ntls = {{ names = [\"A.test\"], certificate = {path:?} }}");
+    let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+    std::fs::write(path, made.cert.pem()).unwrap();
+    let expected = format!("certificate = {path:?}: no unencrypted private key");
+    check(("port = 81", &tls), 29, &expected);
+
+    std::fs::write(path, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
+    let table = File::parse(&GOOD.replace("port = 81", &tls))
+        .unwrap()
+        .table(1);
+    assert_eq!(table.listeners[1].names(), ["a.test"]);
+    assert_eq!(table.certificates[0].names, ["a.test"]);
 }

@@ -1,7 +1,7 @@
 //! The first part of a connection: the client's PROXY header, the choice of an
 //! endpoint, the connect, and the header to the endpoint.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use rustix::{
     event::epoll::EventFlags,
@@ -15,7 +15,7 @@ use crate::{
     engine::{epoll::buffers::Buffers, mailbox::Bypassed, slab::Key},
     health::Outcome,
     port::Lease,
-    probe,
+    probe::{self, Way},
     proxy::{self, Addresses, Parsed},
     socket::{ConnectError, Socket},
     sources::TooMany,
@@ -118,17 +118,13 @@ impl Slot {
         }
     }
 
-    /// Prefers an endpoint that was not tried. If there is none, retries an
-    /// endpoint that did not answer, because a SYN may have been lost. An
-    /// endpoint that refused will refuse again, so it is not retried.
     fn choose(&self) -> Option<Lease> {
         let source = || Some(self.addresses()?.source.ip());
         match &self.tried {
             None => self.port.choose(&[], source),
             Some(tried) => self
                 .port
-                .choose(&tried.failed, source)
-                .or_else(|| self.port.choose(&tried.refused, source)),
+                .choose_again(&tried.failed, &tried.refused, source),
         }
     }
 
@@ -213,7 +209,7 @@ impl Slot {
 
     pub(super) fn abandon(&mut self, failure: ConnectFailure, tools: &Tools) {
         // The extension has not returned a socket yet.
-        let was_direct = self.endpoint.take().is_some();
+        let way = self.endpoint.take().map_or(Way::Other, |_| Way::Direct);
         let Some(lease) = self.lease.take() else {
             return;
         };
@@ -232,22 +228,7 @@ impl Slot {
         if failure == ConnectFailure::Refused {
             tried.refused.push(endpoint.key);
         }
-        tracing::debug!(
-            port = %endpoint.listen,
-            endpoint = endpoint.id,
-            address = %endpoint.address,
-            %error,
-            "connect failed"
-        );
-        lease.count_failure();
-        if was_direct && failure != ConnectFailure::Local {
-            endpoint.note_direct_failure(lease.proxy_protocol(), lease.begun());
-        }
-        if let Some(outcome) = error.outcome()
-            && let Some(target) = self.port.observe(endpoint.key, outcome, &error.to_string())
-        {
-            probe::spawn(Arc::clone(&self.port), Arc::clone(tools.shared()), target);
-        }
+        probe::note_failure(&self.port, tools.shared(), &lease, &error, way);
     }
 }
 

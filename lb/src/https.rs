@@ -1,0 +1,183 @@
+//! Ports that end TLS, and ports that redirect to them.
+//!
+//! The engines accept the clients of all ports. If a port has a [`Front`], they pass the client
+//! to a thread of this module. ARCHITECTURE.md, under "HTTPS", has the invariants.
+//!
+//! ```text
+//! client --> handshake --+--> session --> forward --> pool --> dial     each HTTP request
+//!                        |       | upgrade
+//!                        +--> tunnel                                    raw
+//! ```
+
+mod body;
+mod certificates;
+mod client;
+mod dial;
+mod forward;
+mod handshake;
+mod headers;
+mod names;
+mod pool;
+mod refusal;
+mod session;
+mod tunnel;
+mod wire;
+mod worker;
+
+use std::{
+    fmt,
+    os::fd::OwnedFd,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use arc_swap::ArcSwap;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::certificates::check as check_certificate;
+use self::{certificates::Certificates, names::Names, worker::Worker};
+use crate::{
+    network::Network,
+    port::Port,
+    shared::{Permit, Shared},
+    table::{Listener, Table},
+};
+
+/// The certificates and threads of all ports with a [`Front`].
+pub(crate) struct Https {
+    shared: Arc<Shared>,
+    certificates: ArcSwap<Certificates>,
+    /// Started when clients need them.
+    workers: Mutex<Vec<Arc<Worker>>>,
+    max_workers: usize,
+    /// Cancelled when the balancer stops listening.
+    parting: CancellationToken,
+    /// Ends the threads, which resets their connections.
+    ended: CancellationToken,
+}
+
+/// How a port treats its clients. Immutable; a new table replaces it.
+#[derive(Clone)]
+pub(crate) struct Front {
+    https: Arc<Https>,
+    routes: Names<Route>,
+    /// The first listener. It counts the clients that fail before they have named a listener.
+    first: Arc<Port>,
+    /// For clients that send no server name; only on a port with one listener.
+    default_name: Option<String>,
+    accept_proxy: Vec<Network>,
+    /// If set, clients speak plain HTTP and are redirected to this port.
+    redirect: Option<u16>,
+}
+
+/// The listener of a name.
+#[derive(Clone)]
+struct Route {
+    port: Arc<Port>,
+    raw: bool,
+}
+
+impl Https {
+    pub(crate) fn new(shared: Arc<Shared>, max_workers: usize) -> Self {
+        Self {
+            certificates: ArcSwap::default(),
+            workers: Mutex::default(),
+            max_workers,
+            parting: CancellationToken::new(),
+            ended: shared.abort.child_token(),
+            shared,
+        }
+    }
+
+    /// Uses the table's certificates and challenges for all later handshakes.
+    pub(crate) fn set_certificates(&self, table: &Table) {
+        let next = self.certificates.load().updated(table);
+        self.certificates.store(Arc::new(next));
+    }
+
+    /// Closes the idle connections to endpoints that get no more requests.
+    pub(crate) fn close_unwanted(&self) {
+        for worker in lock(&self.workers).iter() {
+            worker.pool.sweep();
+        }
+    }
+
+    /// Asks all HTTP clients to use a new connection for further requests.
+    pub(crate) fn part(&self) {
+        self.parting.cancel();
+        self.close_unwanted();
+    }
+
+    /// The thread with the fewest clients. Starts another one if all have clients.
+    fn worker(&self) -> Option<Arc<Worker>> {
+        let mut workers = lock(&self.workers);
+        if workers.len() < self.max_workers && workers.iter().all(|one| one.load() > 0) {
+            match Worker::start(self, workers.len()) {
+                Ok(worker) => workers.push(worker),
+                Err(error) => tracing::error!(%error, "cannot start a thread for HTTPS"),
+            }
+        }
+        workers.iter().min_by_key(|one| one.load()).cloned()
+    }
+}
+
+impl Drop for Https {
+    fn drop(&mut self) {
+        self.ended.cancel();
+    }
+}
+
+impl Front {
+    /// The front of the listeners of one address; `None` if they have no TLS.
+    pub(crate) fn new(https: &Arc<Https>, listeners: &[(Listener, Arc<Port>)]) -> Option<Self> {
+        let (first, first_port) = listeners.first()?;
+        let mut routes = Names::default();
+        for (listener, port) in listeners {
+            let tls = listener.tls.as_ref()?;
+            let (port, raw) = (Arc::clone(port), tls.raw);
+            routes.insert(&tls.names, &Route { port, raw });
+        }
+        let default_name = first.names().first().filter(|_| listeners.len() == 1);
+        Some(Self {
+            https: Arc::clone(https),
+            routes,
+            first: Arc::clone(first_port),
+            default_name: default_name.cloned(),
+            accept_proxy: first.accept_proxy.clone(),
+            redirect: None,
+        })
+    }
+
+    /// The front of a port that redirects to this one.
+    pub(crate) fn redirecting(&self) -> Self {
+        Self {
+            redirect: Some(self.first.listen().port),
+            ..self.clone()
+        }
+    }
+
+    /// The names that a redirect accepts, sorted; `None` if this is not a redirect.
+    pub(crate) fn redirected_names(&self) -> Option<Vec<String>> {
+        self.redirect
+            .map(|_| self.routes.sorted(|route| !route.raw))
+    }
+
+    /// Takes over a client that an engine has accepted at `gate`.
+    pub(crate) fn serve(self: Arc<Self>, socket: OwnedFd, gate: Arc<Port>, permit: Permit) {
+        match self.https.worker() {
+            Some(worker) => client::spawn(&worker, self, socket, gate, permit),
+            None => self.first.count_unserved(),
+        }
+    }
+}
+
+impl fmt::Debug for Front {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Front").finish_non_exhaustive()
+    }
+}
+
+/// No code that can panic leaves a value of this module half changed, so a poisoned lock is safe
+/// to use.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,106 @@
+//! The bodies of requests and responses. Both are streamed.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use hyper::{
+    Version,
+    body::{Body, Frame, Incoming, SizeHint},
+};
+
+use super::{client::Client, pool::Link, session::Turn};
+
+type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
+
+/// The body of a request.
+pub(super) enum Upload {
+    Empty,
+    Streamed(Incoming, Version, Arc<Client>),
+}
+
+/// The body of an endpoint's response. It owns the connection to the endpoint, and returns it to
+/// the pool only if the response was complete.
+pub(super) struct Download {
+    body: Incoming,
+    is_complete: bool,
+    /// `None` only during the drop.
+    link: Option<Link>,
+    turn: Turn,
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        let Self::Streamed(body, version, client) = self.get_mut() else {
+            return Poll::Ready(None);
+        };
+        let frame = ready!(poll_held(body, client, cx));
+        // hyper reports a stream that was reset with the code NO_ERROR as complete.
+        if frame.is_none() && *version == Version::HTTP_2 && !body.is_end_stream() {
+            return Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())));
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self, Self::Empty)
+    }
+}
+
+impl Download {
+    pub(super) fn new(body: Incoming, link: Link, turn: Turn) -> Self {
+        Self {
+            body,
+            is_complete: false,
+            link: Some(link),
+            turn,
+        }
+    }
+}
+
+impl Body for Download {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        let this = self.get_mut();
+        let frame = ready!(poll_held(&mut this.body, &this.turn.session.client, cx));
+        this.is_complete = frame
+            .as_ref()
+            .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        if (self.is_complete || self.body.is_end_stream())
+            && let Some(link) = self.link.take()
+        {
+            self.turn.session.client.worker.pool.put(link);
+        }
+    }
+}
+
+/// The next frame, counted in the memory budget.
+fn poll_held(body: &mut Incoming, client: &Arc<Client>, cx: &mut Context<'_>) -> Polled {
+    Pin::new(body)
+        .poll_frame(cx)
+        .map_ok(|frame| frame.map_data(|bytes| client.hold(bytes)))
+        .map_err(io::Error::other)
+}

@@ -1,0 +1,105 @@
+//! Chooses endpoints and connects to them, by the same rules as the engines.
+
+use std::sync::Arc;
+
+use tokio::io::AsyncWriteExt;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{refusal::Refusal, wire::Wire};
+use crate::{
+    connection::MAX_TRIES,
+    extension::{Connecting, Failure},
+    health::Outcome,
+    port::{Lease, Port},
+    probe::{self, Way},
+    proxy::{self, Addresses},
+    select::EndpointKey,
+    shared::Shared,
+    socket::{ConnectError, reset_when_closed, set_lasting_options},
+};
+
+/// The attempts of one request or one raw connection.
+pub(super) struct Dial<'a> {
+    shared: &'a Arc<Shared>,
+    port: &'a Arc<Port>,
+    addresses: Addresses,
+    failed: Vec<EndpointKey>,
+    refused: Vec<EndpointKey>,
+    error: Option<ConnectError>,
+}
+
+impl<'a> Dial<'a> {
+    pub(super) fn new(shared: &'a Arc<Shared>, port: &'a Arc<Port>, addresses: Addresses) -> Self {
+        Self {
+            shared,
+            port,
+            addresses,
+            failed: Vec::new(),
+            refused: Vec::new(),
+            error: None,
+        }
+    }
+
+    /// The next endpoint. Fails if there is none, or after several failed connects.
+    pub(super) fn choose(&mut self) -> Result<Lease, Refusal> {
+        let source = || Some(self.addresses.source.ip());
+        if self.failed.len() < usize::from(MAX_TRIES)
+            && let Some(lease) = self.port.choose_again(&self.failed, &self.refused, source)
+        {
+            return Ok(lease);
+        }
+        self.port.count_unserved();
+        Err(self
+            .error
+            .take()
+            .map_or(Refusal::NoEndpoint, Refusal::Unreachable))
+    }
+
+    /// The PROXY header for this endpoint; empty if it expects none.
+    pub(super) fn greeting(&self, lease: &Lease) -> Vec<u8> {
+        let version = lease.proxy_protocol();
+        version.map_or_else(Vec::new, |version| proxy::header(version, &self.addresses))
+    }
+
+    /// Connects and records the outcome. After `None`, choose again.
+    pub(super) async fn connect(&mut self, lease: &Lease) -> Option<Wire> {
+        let key = lease.endpoint().key;
+        let bypass = self.shared.bypass_for(lease.endpoint());
+        let way = bypass.as_ref().map_or(Way::Direct, |_| Way::Other);
+        match self.open(lease, bypass).await {
+            Ok(wire) => {
+                lease.count_connected();
+                // A successful connect never starts a prober.
+                let _ = self.port.observe(key, Outcome::Connected, "");
+                Some(wire)
+            }
+            Err(error) => {
+                probe::note_failure(self.port, self.shared, lease, &error, way);
+                self.failed.push(key);
+                if matches!(error, ConnectError::Refused) {
+                    self.refused.push(key);
+                }
+                self.error = Some(error);
+                None
+            }
+        }
+    }
+
+    async fn open(&self, lease: &Lease, bypass: Option<Connecting>) -> Result<Wire, ConnectError> {
+        let timeouts = &self.shared.timeouts;
+        let mut socket = if let Some(connecting) = bypass {
+            // The extension may start tasks, which do not belong on this thread.
+            let task = AbortOnDropHandle::new(self.shared.runtime.spawn(connecting));
+            let connecting = Box::pin(async { task.await.unwrap_or(Err(Failure::Local)) });
+            probe::open_through(connecting, timeouts.bypass).await?
+        } else {
+            let limit = timeouts.connect * (1 << self.failed.len());
+            probe::open(lease.endpoint().address, limit).await?
+        };
+        let options = set_lasting_options(&socket).and(reset_when_closed(&socket));
+        options.map_err(ConnectError::Local)?;
+        let greeted = socket.write_all(&self.greeting(lease)).await;
+        greeted.map_err(ConnectError::Unreachable)?;
+        Ok(Wire::new(socket))
+    }
+}

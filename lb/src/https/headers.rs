@@ -1,0 +1,171 @@
+//! Rewrites the heads of requests and responses. Pure.
+
+use hyper::{
+    HeaderMap, Method, StatusCode, Version,
+    header::{
+        CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HOST, HeaderName, HeaderValue,
+        PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+    },
+    http::{request, response, uri::Authority},
+};
+
+use super::refusal::Refusal;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const OTHER_CODING: &str = "a transfer coding other than chunked";
+
+/// Returns the host that a request is for, and leaves only path and query in its URI.
+pub(super) fn take_host(head: &mut request::Parts) -> Result<Authority, Refusal> {
+    if head.method == Method::CONNECT {
+        return Err(Refusal::Unsupported("the method CONNECT"));
+    }
+    let mut hosts = head.headers.get_all(HOST).iter();
+    // The URI has precedence (RFC 9112, section 3.2.2).
+    let host = match (head.uri.authority(), hosts.next(), hosts.next()) {
+        (Some(host), _, None) => Some(host.clone()),
+        (None, Some(host), None) => Authority::try_from(host.as_bytes()).ok(),
+        _ => None,
+    };
+    let host = host.filter(is_name_and_port).ok_or(Refusal::Host)?;
+    let path = head.uri.path_and_query().filter(|path| {
+        path.path().starts_with('/') || (head.method == Method::OPTIONS && *path == "*")
+    });
+    head.uri = path.ok_or(Refusal::Path)?.clone().into();
+    Ok(host)
+}
+
+/// Prepares a request for an endpoint. `length` is that of the body, if it is known.
+pub(super) fn to_endpoint(
+    head: &mut request::Parts,
+    host: &Authority,
+    client: &HeaderValue,
+    length: Option<u64>,
+) -> Result<(), Refusal> {
+    let headers = &mut head.headers;
+    if has_other_coding(headers) {
+        return Err(Refusal::Unsupported(OTHER_CODING));
+    }
+    let upgrade = wanted_upgrade(headers).filter(|_| head.version == Version::HTTP_11);
+    remove_hop_by_hop(headers, is_withheld);
+    set_upgrade(headers, upgrade);
+    // The framing describes the body as it was parsed. The endpoint thus cannot find another end
+    // of the request than the balancer.
+    match length {
+        Some(0) if !headers.contains_key(CONTENT_LENGTH) => {}
+        Some(length) => drop(headers.insert(CONTENT_LENGTH, length.into())),
+        None => {
+            headers.remove(CONTENT_LENGTH);
+            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+    }
+    join_cookies(headers);
+    let host = HeaderValue::from_str(host.as_str()).map_err(|_| Refusal::Host)?;
+    headers.insert(HOST, host.clone());
+    headers.insert(FORWARDED_HOST, host);
+    headers.insert(FORWARDED_FOR, client.clone());
+    headers.insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
+    head.version = Version::HTTP_11;
+    Ok(())
+}
+
+/// Prepares an endpoint's response for the client.
+pub(super) fn to_client(head: &mut response::Parts) -> Result<(), Refusal> {
+    let headers = &mut head.headers;
+    if has_other_coding(headers) {
+        return Err(Refusal::Response(OTHER_CODING.to_owned()));
+    }
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+    let switches = head.status == StatusCode::SWITCHING_PROTOCOLS;
+    let upgrade = headers.get(UPGRADE).filter(|_| switches).cloned();
+    remove_hop_by_hop(headers, |_| false);
+    set_upgrade(headers, upgrade);
+    // An endpoint with HTTP/1.0 must not end the client's connection.
+    head.version = Version::HTTP_11;
+    Ok(())
+}
+
+/// Whether the authority has nothing else, such as a user. Applications build links from it.
+fn is_name_and_port(host: &Authority) -> bool {
+    let rest = host.as_str().strip_prefix(host.host());
+    let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
+    rest.is_some_and(|rest| rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port))
+}
+
+/// The elements of a header that is a list.
+fn elements(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(name).into_iter();
+    lines
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii)
+}
+
+fn has_other_coding(headers: &HeaderMap) -> bool {
+    let mut codings = elements(headers, TRANSFER_ENCODING).enumerate();
+    codings.any(|(index, coding)| index > 0 || !coding.eq_ignore_ascii_case(b"chunked"))
+}
+
+/// An upgrade to HTTP/2 or TLS is ignored: the client could then send requests with forged headers.
+fn wanted_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let upgrade = headers.get(UPGRADE)?;
+    let protocols = upgrade.to_str().ok()?.to_ascii_lowercase();
+    let carries_http = ["h2", "http/", "tls/"]
+        .iter()
+        .any(|one| protocols.contains(one));
+    let is_announced =
+        elements(headers, CONNECTION).any(|one| one.eq_ignore_ascii_case(b"upgrade"));
+    (is_announced && !carries_http).then(|| upgrade.clone())
+}
+
+fn set_upgrade(headers: &mut HeaderMap, upgrade: Option<HeaderValue>) {
+    if let Some(upgrade) = upgrade {
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, upgrade);
+    }
+}
+
+/// Removes the headers that apply to one connection (RFC 9110, section 7.6.1), and those that
+/// `also` selects.
+fn remove_hop_by_hop(headers: &mut HeaderMap, also: fn(&HeaderName) -> bool) {
+    let listed = elements(headers, CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    let fixed = headers.keys().filter(|name| {
+        [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE].contains(name)
+            || matches!(name.as_str(), "keep-alive" | "proxy-connection")
+            || also(name)
+    });
+    for name in listed.chain(fixed.cloned()).collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+/// Whether a client's header must not reach the endpoint. The balancer answers `Expect` itself.
+/// Without `Trailer`, hyper sends no trailers, in which a client could forge headers.
+fn is_withheld(name: &HeaderName) -> bool {
+    // CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.
+    let mut words = name.as_str().split(['-', '_', '.']);
+    let is_forged = words.next() == Some("x")
+        && matches!(
+            (words.next(), words.next()),
+            (Some("forwarded"), _) | (Some("real"), Some("ip"))
+        );
+    is_forged || [FORWARDED, EXPECT, TRAILER, PROXY_AUTHORIZATION].contains(name)
+}
+
+/// HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    let cookies: Vec<_> = headers
+        .get_all(COOKIE)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .collect();
+    if cookies.len() > 1 {
+        let joined = HeaderValue::try_from(cookies.join(&b"; "[..]));
+        headers.insert(
+            COOKIE,
+            joined.expect("valid values and separators make a valid value"),
+        );
+    }
+}

@@ -1,0 +1,155 @@
+//! HTTP/1.1 connections to endpoints, and the idle ones that wait for another request.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+};
+
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    body::Upload,
+    lock,
+    session::BUFFER_LEN,
+    wire::{Wire, until_lost},
+    worker::Worker,
+};
+use crate::{
+    port::Endpoint,
+    select::EndpointKey,
+    shared::{Permit, Shared},
+};
+
+/// An endpoint and a PROXY header. A connection that began with a header serves only that client.
+pub(super) type Key = (EndpointKey, Vec<u8>);
+
+/// One connection to an endpoint. Dropping it resets the connection.
+pub(super) struct Link {
+    pub(super) sender: SendRequest<Upload>,
+    pub(super) wire: Wire,
+    endpoint: Arc<Endpoint>,
+    key: Key,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// The idle connections of one thread. They have no lease, so they do not delay a drain.
+pub(super) struct Pool {
+    shared: Arc<Shared>,
+    parting: CancellationToken,
+    /// The newest is last and is used first, so that surplus connections expire.
+    idle: Mutex<HashMap<Key, Vec<Idle>>>,
+    filled: Notify,
+}
+
+struct Idle {
+    link: Link,
+    since: Instant,
+    _permit: Permit,
+}
+
+impl Link {
+    pub(super) async fn new(
+        wire: Wire,
+        endpoint: Arc<Endpoint>,
+        key: Key,
+        worker: Arc<Worker>,
+    ) -> hyper::Result<Self> {
+        let (sender, connection) = Builder::new()
+            .title_case_headers(true)
+            .max_buf_size(BUFFER_LEN)
+            .handshake(TokioIo::new(wire.clone()))
+            .await?;
+        let watched = wire.clone();
+        let task = tokio::spawn(async move {
+            let wires = [&watched];
+            tokio::select! {
+                // hyper also reports errors to the request or to the body of the response.
+                _ = connection.with_upgrades() => {}
+                () = until_lost(&wires, &worker) => {}
+            }
+        });
+        Ok(Self {
+            sender,
+            wire,
+            endpoint,
+            key,
+            _task: AbortOnDropHandle::new(task),
+        })
+    }
+}
+
+impl Pool {
+    pub(super) fn new(shared: Arc<Shared>, parting: CancellationToken) -> Self {
+        Self {
+            shared,
+            parting,
+            idle: Mutex::default(),
+            filled: Notify::new(),
+        }
+    }
+
+    pub(super) fn take(&self, key: &Key) -> Option<Link> {
+        let mut idle = lock(&self.idle);
+        let list = idle.get_mut(key)?;
+        std::iter::from_fn(|| list.pop())
+            .map(|one| one.link)
+            .find(|link| link.sender.is_ready())
+    }
+
+    /// Keeps or closes a connection whose response is complete.
+    pub(super) fn put(&self, link: Link) {
+        // The check is under the lock, so that a sweep for a new table cannot miss the link.
+        let mut idle = lock(&self.idle);
+        if self.is_wanted(&link)
+            && let Some(permit) = self.shared.room.take_spare()
+        {
+            link.wire.release();
+            if idle.is_empty() {
+                self.filled.notify_one();
+            }
+            let list = idle.entry(link.key.clone()).or_default();
+            list.push(Idle {
+                link,
+                since: Instant::now(),
+                _permit: permit,
+            });
+        } else if link.sender.is_ready() || link.wire.is_half_closed() {
+            link.wire.close_in_order();
+        }
+    }
+
+    /// Closes the connections that have expired or are no longer wanted.
+    pub(super) fn sweep(&self) {
+        lock(&self.idle).retain(|_, list| {
+            list.retain(|Idle { link, since, .. }| {
+                let stays = since.elapsed() < self.shared.timeouts.kept && self.is_wanted(link);
+                if !stays {
+                    link.wire.close_in_order();
+                }
+                stays
+            });
+            !list.is_empty()
+        });
+    }
+
+    /// Sweeps regularly while there are idle connections. Never returns.
+    pub(super) async fn expire(&self) {
+        loop {
+            self.filled.notified().await;
+            while !lock(&self.idle).is_empty() {
+                sleep(self.shared.timeouts.kept / 4).await;
+                self.sweep();
+            }
+        }
+    }
+
+    fn is_wanted(&self, link: &Link) -> bool {
+        link.sender.is_ready() && !link.endpoint.is_leaving() && !self.parting.is_cancelled()
+    }
+}

@@ -1,0 +1,56 @@
+//! The error pages of the balancer. Anyone can read them, so they name no service and no address.
+
+use hyper::StatusCode;
+
+use crate::{pages::Answer, socket::ConnectError};
+
+/// Why a request gets no response from an endpoint.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the request needs exactly one valid Host header")]
+    Host,
+    #[error("the path of the request must begin with a slash")]
+    Path,
+    #[error("the body of the request is malformed or incomplete")]
+    Body,
+    #[error("the balancer does not support {0}")]
+    Unsupported(&'static str),
+    #[error("no service is published with HTTPS under this host name")]
+    NoRedirect,
+    #[error("no service is published on this port under this host name")]
+    Misdirected,
+    #[error("the service has no ready endpoint: check that its tasks are running and healthy")]
+    NoEndpoint,
+    #[error("cannot connect to the service ({0}): check that it listens on the target port")]
+    Unreachable(ConnectError),
+    #[error(
+        "the service sent no valid response ({0}): check its log, and that it speaks plain HTTP/1.1 on the target port"
+    )]
+    Response(String),
+}
+
+impl Refusal {
+    pub(super) fn page(&self) -> Answer {
+        let status = match self {
+            Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
+            Self::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
+            Self::NoRedirect => StatusCode::NOT_FOUND,
+            Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+            Self::NoEndpoint => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unreachable(_) | Self::Response(_) => StatusCode::BAD_GATEWAY,
+        };
+        Answer::plain(status, format!("{status}\nswarmlet: {self}\n"))
+    }
+}
+
+/// The error of a connection to an endpoint.
+impl From<hyper::Error> for Refusal {
+    fn from(error: hyper::Error) -> Self {
+        let source = std::error::Error::source(&error);
+        // hyper calls the errors of an upload errors of its user.
+        if error.is_user() && source.is_some_and(|source| source.is::<std::io::Error>()) {
+            return Self::Body;
+        }
+        Self::Response(error.to_string())
+    }
+}

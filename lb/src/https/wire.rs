@@ -1,0 +1,225 @@
+//! A TCP connection that stays accessible while rustls or hyper use it: to count its bytes, to
+//! watch its silence, and to decide how it closes.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{client::Client, lock, worker::Worker};
+use crate::{
+    connection::{Finding, Moved},
+    port::Lease,
+    proxy::Addresses,
+};
+
+/// How long a client may keep sending after the last response: several round trips on any network.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// Any stream of bytes. With a single type, hyper is in the program only once.
+pub(super) type Stream = Box<dyn Duplex>;
+
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// Dropping the last clone resets the connection, except after [`Wire::close_in_order`].
+#[derive(Clone)]
+pub(super) struct Wire(Arc<Mutex<State>>);
+
+/// The socket is dropped before the lease, whose end reports the endpoint as drained.
+struct State {
+    socket: TcpStream,
+    /// The present user of a connection to an endpoint.
+    user: Option<(Lease, Arc<Client>)>,
+    put_back: Bytes,
+    active_at: Instant,
+    has_answered: bool,
+    is_half_closed: bool,
+}
+
+impl Wire {
+    /// The socket must have [`reset_when_closed`](crate::socket::reset_when_closed).
+    pub(super) fn new(socket: TcpStream) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            socket,
+            user: None,
+            put_back: Bytes::new(),
+            active_at: Instant::now(),
+            has_answered: false,
+            is_half_closed: false,
+        })))
+    }
+
+    pub(super) fn addresses(&self) -> io::Result<Addresses> {
+        let socket = &lock(&self.0).socket;
+        Ok(Addresses {
+            source: socket.peer_addr()?,
+            destination: socket.local_addr()?,
+        })
+    }
+
+    /// Makes the next read return these bytes.
+    pub(super) fn put_back(&self, bytes: Bytes) {
+        lock(&self.0).put_back = bytes;
+    }
+
+    /// Counts the following bytes for this endpoint and client.
+    pub(super) fn lend(&self, lease: Lease, client: &Arc<Client>) {
+        let endpoint = lease.endpoint();
+        client.log(|entry| entry.note_connected(&endpoint.id, endpoint.address));
+        let mut state = lock(&self.0);
+        state.user = Some((lease, Arc::clone(client)));
+        state.has_answered = false;
+    }
+
+    /// Ends the lease.
+    pub(super) fn release(&self) {
+        lock(&self.0).user = None;
+    }
+
+    /// Whether bytes have arrived since [`Wire::lend`].
+    pub(super) fn has_answered(&self) -> bool {
+        lock(&self.0).has_answered
+    }
+
+    /// Whether at least one side has sent its FIN.
+    pub(super) fn is_half_closed(&self) -> bool {
+        lock(&self.0).is_half_closed
+    }
+
+    /// Lets the kernel deliver the unsent bytes and a FIN when the wire is dropped.
+    pub(super) fn close_in_order(&self) {
+        // If this fails, the connection is reset, which is the safe outcome.
+        let _ = rustix::net::sockopt::set_socket_linger(&lock(&self.0).socket, None);
+    }
+
+    /// Discards what the peer still sends, and closes in order. A close with unread bytes is a
+    /// reset, which could destroy an early response such as 413.
+    pub(super) async fn linger(mut self) {
+        self.close_in_order();
+        // The connection is over, whatever the result is.
+        let _ = timeout(LINGER, tokio::io::copy(&mut self, &mut tokio::io::sink())).await;
+    }
+
+    fn inspect(&self, worker: &Worker) -> Finding {
+        let socket = &lock(&self.0).socket;
+        // No read reports the error of a socket whose peer has already sent its FIN.
+        if !matches!(socket.take_error(), Ok(None)) {
+            return Finding::Dead;
+        }
+        let limit = worker.shared.timeouts.unacknowledged;
+        let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
+        lock(&worker.tcp_info).inspect([socket].into_iter(), limit_ms)
+    }
+}
+
+/// Waits until the peer of a wire is dead, or all wires together exceed a silence limit.
+pub(super) async fn until_lost(wires: &[&Wire], worker: &Worker) {
+    let limits = || {
+        let silence = worker.shared.silence();
+        [silence.idle_ms, silence.half_closed_ms]
+            .map(|ms| ms.map_or(Duration::MAX, Duration::from_millis))
+    };
+    let mut silent = Duration::ZERO;
+    loop {
+        let left = limits().map(|limit| limit.checked_sub(silent).unwrap_or(limit));
+        sleep(
+            left.into_iter()
+                .fold(worker.shared.timeouts.inspect, Duration::min),
+        )
+        .await;
+        let times = wires.iter().map(|wire| lock(&wire.0).active_at.elapsed());
+        silent = times.min().unwrap_or_default();
+        let findings: Vec<_> = wires.iter().map(|wire| wire.inspect(worker)).collect();
+        let [idle, half_closed] = limits();
+        // The answers of a slow reader are a sign of life.
+        let is_abandoned = silent >= half_closed
+            && wires.iter().any(|wire| wire.is_half_closed())
+            && !findings.contains(&Finding::Slow);
+        if silent >= idle || is_abandoned || findings.contains(&Finding::Dead) {
+            return;
+        }
+    }
+}
+
+impl State {
+    fn count(&mut self, sent: usize, received: usize) {
+        self.active_at = Instant::now();
+        if let Some((lease, client)) = &self.user {
+            let moved = Moved {
+                to_endpoint: sent as u64,
+                to_client: received as u64,
+            };
+            lease.count_moved(moved);
+            client.log(|entry| entry.note_moved(moved));
+        }
+    }
+}
+
+impl AsyncRead for Wire {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut state = lock(&self.0);
+        let room = buffer.remaining();
+        if !state.put_back.is_empty() {
+            let len = room.min(state.put_back.len());
+            buffer.put_slice(&state.put_back.split_to(len));
+            return Poll::Ready(Ok(()));
+        }
+        ready!(Pin::new(&mut state.socket).poll_read(cx, buffer))?;
+        let received = room - buffer.remaining();
+        state.has_answered |= received > 0;
+        state.is_half_closed |= received == 0 && room > 0;
+        state.count(0, received);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Wire {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut state = lock(&self.0);
+        let sent = ready!(Pin::new(&mut state.socket).poll_write_vectored(cx, slices))?;
+        state.count(sent, 0);
+        Poll::Ready(Ok(sent))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut state = lock(&self.0);
+        state.is_half_closed = true;
+        Pin::new(&mut state.socket).poll_shutdown(cx)
+    }
+}
