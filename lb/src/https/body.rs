@@ -29,8 +29,8 @@ pub(super) struct Download {
     body: Incoming,
     is_complete: bool,
     /// `None` only during the drop.
-    link: Option<Link>,
-    turn: Turn,
+    held: Option<(Link, Turn)>,
+    client: Arc<Client>,
 }
 
 impl Body for Upload {
@@ -59,8 +59,8 @@ impl Download {
         Self {
             body,
             is_complete: false,
-            link: Some(link),
-            turn,
+            client: Arc::clone(&turn.session.client),
+            held: Some((link, turn)),
         }
     }
 }
@@ -71,7 +71,7 @@ impl Body for Download {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         let this = self.get_mut();
-        let frame = ready!(poll_held(&mut this.body, &this.turn.session.client, cx));
+        let frame = ready!(poll_held(&mut this.body, &this.client, cx));
         this.is_complete = frame
             .as_ref()
             .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
@@ -89,11 +89,21 @@ impl Body for Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        if (self.is_complete || self.body.is_end_stream())
-            && let Some(link) = self.link.take()
-        {
-            self.turn.session.client.worker.pool.put(link);
+        let is_complete = self.is_complete || self.body.is_end_stream();
+        let Some((mut link, turn)) = self.held.take().filter(|_| is_complete) else {
+            return;
+        };
+        let worker = &self.client.worker;
+        if link.sender.is_ready() || link.sender.is_closed() {
+            return worker.pool.put(link);
         }
+        // The endpoint has answered early, and may still want the rest of the request.
+        worker.runtime.spawn(async move {
+            if link.sender.ready().await.is_ok() {
+                turn.session.client.worker.pool.put(link);
+            }
+            drop(turn);
+        });
     }
 }
 

@@ -8,6 +8,7 @@ use super::*;
 use crate::support::reset;
 
 const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\npong\r\n";
+const EARLY: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\npong";
 
 /// Checks that a head has exactly these lines and those that the balancer adds.
 #[track_caller]
@@ -67,7 +68,7 @@ async fn http2_becomes_http1() {
         );
         upload.send_data("ping".into(), is_complete).unwrap();
         through(&mut far, "ping\r\n").await.unwrap();
-        send(&mut far, CHUNKED).await;
+        send(&mut far, if is_complete { CHUNKED } else { EARLY }).await;
         let mut download = soon("the response", response).await.unwrap().into_body();
         assert_eq!(download.data().await.unwrap().unwrap(), "pong");
         if is_complete {
@@ -211,4 +212,14 @@ async fn clients_do_not_share_a_proxy_header() {
         assert_eq!(body(&mut near).await, "ok");
         kept.push(far);
     }
+}
+
+#[tokio::test]
+async fn an_upload_continues_after_an_early_response() {
+    let mut site = Site::start().await;
+    let request = "PUT / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 4\r\n\r\n";
+    let (mut near, mut far, _) = site.begin(request).await;
+    answer(&mut far, &mut near).await;
+    send(&mut near, "late").await;
+    through(&mut far, "late").await.unwrap();
 }
