@@ -12,7 +12,7 @@ FUZZ_TARGETS = $(basename $(notdir $(wildcard lb/fuzz/targets/*.rs)))
 
 .PHONY: help build deb demo check advisories fuzz mutants test test-fast test-smoke test-hosts test-build test-units test-scenarios test-loopback test-raft test-daemons test-crates \
 	faults-doc generate static deny \
-	bench bench-core bench-lb bench-mesh bench-network bench-node bench-cluster bench-binaries
+	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-binaries
 
 help: ## Lists the targets.
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 14
@@ -143,13 +143,16 @@ faults-doc: test-build ## Writes docs/faults.md from the measurements of the las
 # Benchmarks write their results to docs/bench. ROUNDS=N sets the number of rounds.
 BENCH = $(TARGET_DIR)/$(TRIPLE)/release
 
-bench: bench-core bench-lb bench-mesh bench-network bench-node bench-cluster ## Every benchmark (as root).
+bench: bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster ## Every benchmark (as root).
 
 bench-core: ## Decisions over large clusters, and how their time grows.
 	SWARMLET_BENCH_OUT=$(CURDIR)/docs/bench $(CARGO) bench --locked -p swarmlet-core --bench passes --bench placement
 
 bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (as root; 20 minutes).
 	$(BENCH)/bench-lb $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+
+bench-tls: bench-binaries ## The cost of HTTPS, compared with HAProxy (as root; 2 minutes).
+	$(BENCH)/bench-tls $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench-mesh: bench-binaries ## Short connections into a container, compared with HAProxy and nft (as root; 2 minutes).
 	$(BENCH)/bench-mesh $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)

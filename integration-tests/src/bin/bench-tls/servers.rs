@@ -1,0 +1,183 @@
+//! The balancers and their endpoint.
+
+use std::{
+    fs,
+    net::TcpStream,
+    process::{Child, Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use swarmlet_integration_tests::{
+    Pid,
+    bench::{self, Testbed},
+    swarmlet_binary, wait_until,
+};
+
+/// The name of the certificate.
+pub(crate) const NAME: &str = "bench.test";
+/// The processor of the client and the endpoint.
+pub(crate) const LOAD_PROCESSOR: &str = "0";
+const BALANCER_PROCESSOR: &str = "1";
+const ENDPOINT_PORT: u16 = 8080;
+
+/// A process that listens on a port. Dropping this ends it.
+pub(crate) struct Server {
+    pub(crate) name: &'static str,
+    pub(crate) port: u16,
+    child: Child,
+}
+
+impl Server {
+    /// Starts a command, whose last argument is a file with this configuration.
+    fn start(
+        testbed: &Testbed,
+        name: &'static str,
+        port: u16,
+        command: &mut Command,
+        configuration: &str,
+    ) -> Result<Self> {
+        let path = testbed.directory().join(format!("{port}.conf"));
+        fs::write(&path, configuration)?;
+        let child = command.arg(path).stdout(Stdio::null()).spawn()?;
+        let server = Self { name, port, child };
+        wait_until(Duration::from_secs(10), name, || {
+            let connect = move || TcpStream::connect(("127.0.0.1", port));
+            let connected = testbed.balancer().thread(connect)?.join();
+            Ok(connected.map_err(|_| anyhow!("a thread panicked"))??.ok())
+        })?;
+        Ok(server)
+    }
+
+    pub(crate) fn cpu_time(&self) -> Result<Duration> {
+        bench::cpu_time(Pid::from_child(&self.child))
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // These fail only if the process has already ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Starts nginx. It refuses requests without the forwarded headers.
+pub(crate) fn endpoint(testbed: &Testbed) -> Result<Server> {
+    fs::write(testbed.directory().join("bulk"), vec![7; 1 << 20])?;
+    let directory = testbed.directory().display();
+    let configuration = format!(
+        r#"user root; daemon off; master_process off; pid {directory}/nginx.pid; error_log stderr;
+events {{ worker_connections 4096; }}
+http {{
+  access_log off; sendfile on; keepalive_requests 100000000;
+  server {{
+    listen 127.0.0.1:{ENDPOINT_PORT}; root {directory};
+    set $forwarded "$http_x_forwarded_proto $http_x_forwarded_for $http_x_forwarded_host";
+    if ($forwarded != "https 127.0.0.1 {NAME}") {{ return 400; }}
+    location = /small {{ return 200 "ok"; }}
+  }}
+}}
+"#
+    );
+    let mut command = pinned(testbed, LOAD_PROCESSOR);
+    command.args(["nginx", "-c"]);
+    Server::start(
+        testbed,
+        "nginx",
+        ENDPOINT_PORT,
+        &mut command,
+        &configuration,
+    )
+}
+
+/// Starts swarmlet, HAProxy and swarmlet again.
+pub(crate) fn balancers(testbed: &Testbed) -> Result<[Server; 3]> {
+    let request = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={NAME}"
+    );
+    let path = testbed.directory().join("site.pem");
+    fs::write(
+        &path,
+        output(Command::new("openssl").args(request.split(' ')))?,
+    )?;
+    let pem = path.display().to_string();
+    Ok([
+        swarmlet(testbed, 8441, &pem)?,
+        haproxy(testbed, 8442, &pem)?,
+        swarmlet(testbed, 8443, &pem)?,
+    ])
+}
+
+/// The versions of all programs, as a list in Markdown.
+pub(crate) fn versions(testbed: &Testbed) -> Result<String> {
+    let script = r#"set -e; "$0" --version; haproxy -vv | grep -E '^HAProxy|^Running on OpenSSL'
+        nginx -v 2>&1; h2load --version"#;
+    let mut shell = testbed.balancer().command("sh");
+    let lines = output(shell.args(["-c", script]).arg(swarmlet_binary()?))
+        .context("a program is missing: run integration-tests/install-bench-prerequisites")?;
+    Ok(lines.lines().flat_map(|line| ["- ", line, "\n"]).collect())
+}
+
+/// A command in the namespace that runs its arguments on one processor.
+pub(crate) fn pinned(testbed: &Testbed, processor: &str) -> Command {
+    let mut command = testbed.balancer().command("taskset");
+    command.args(["--cpu-list", processor]);
+    command
+}
+
+/// The standard output of a command that must succeed.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start {command:?}"))?;
+    let reason = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{command:?} ended with {}: {reason}",
+        output.status
+    );
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn swarmlet(testbed: &Testbed, port: u16, pem: &str) -> Result<Server> {
+    let configuration = format!(
+        r#"ingress = ["127.0.0.1"]
+threads = 1
+[[listeners]]
+port = {port}
+tls = {{ names = ["{NAME}"], certificate = "{pem}" }}
+endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}]
+"#
+    );
+    let mut command = pinned(testbed, BALANCER_PROCESSOR);
+    command
+        .arg(swarmlet_binary()?)
+        .args(["lb", "--config"])
+        .env("SWARMLET_LOG", "warn");
+    Server::start(testbed, "swarmlet", port, &mut command, &configuration)
+}
+
+fn haproxy(testbed: &Testbed, port: u16, pem: &str) -> Result<Server> {
+    let configuration = format!(
+        "global
+  maxconn 1000
+  nbthread 1
+  tune.bufsize 65536
+listen site
+  mode http
+  timeout connect 5s
+  timeout client 1h
+  timeout server 1h
+  bind 127.0.0.1:{port} ssl crt {pem} alpn h2,http/1.1
+  http-reuse always
+  http-request set-header X-Forwarded-Proto https
+  http-request set-header X-Forwarded-For %[src]
+  http-request set-header X-Forwarded-Host %[req.hdr(host)]
+  server endpoint 127.0.0.1:{ENDPOINT_PORT}
+"
+    );
+    let mut command = pinned(testbed, BALANCER_PROCESSOR);
+    command.args(["haproxy", "-db", "-f"]);
+    Server::start(testbed, "HAProxy", port, &mut command, &configuration)
+}
