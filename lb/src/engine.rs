@@ -125,6 +125,10 @@ impl Workers {
         Ok(workers)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.mailboxes.len()
+    }
+
     /// Makes every thread listen on exactly these sockets. Once this returns,
     /// all threads do, and no operation that they started before is still in
     /// progress.
