@@ -24,7 +24,6 @@ pub mod network;
 mod ports;
 mod publisher;
 mod random;
-pub mod registry;
 pub mod routing;
 pub mod runtime;
 mod session;

@@ -31,12 +31,18 @@ const STALE_KEY: &str = "x-swarmlet-stale";
 /// in many places.
 static STALE_SEEN: AtomicBool = AtomicBool::new(false);
 
+const NO_DAEMON_ADVICE: &str = if cfg!(target_os = "linux") {
+    "Is the daemon running? (see `swarmlet doctor`)"
+} else {
+    "The daemon needs a Linux host: run `swarmlet up HOST...` or `swarmlet context use HOST...`"
+};
+
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
     /// No process listens on the socket.
     #[error(
-        "Cannot connect to the swarmlet daemon at unix://{}. Is the daemon running? (see `swarmlet doctor`)",
+        "Cannot connect to the swarmlet daemon at unix://{}. {NO_DAEMON_ADVICE}",
         .0.display()
     )]
     NoDaemon(PathBuf),

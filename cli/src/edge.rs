@@ -8,19 +8,18 @@ mod other_command;
 mod usage_error;
 
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches};
-use swarmlet_daemon::{Mode, supervisor};
 
-use crate::args::{Cli, Command, DaemonArgs};
-use crate::client::{Client, warn_of_stale};
+use crate::args::{Cli, Command};
+use crate::client::warn_of_stale;
 use crate::remote::SocketFrom;
-use crate::{commands, demo, doctor, install, lb, output, top};
+use crate::runtime::one_thread;
+use crate::{commands, output, top};
 
 /// Exit code of a failed dry run, which cannot tell whether anything would change.
 const FAILED_DRY_RUN: u8 = 255;
@@ -69,14 +68,9 @@ fn parse(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<
         Some(ValueSource::EnvVariable) => SocketFrom::Variable,
         _ => SocketFrom::Default,
     };
-    let flags = match &mut cli.command {
-        Command::Init(args) => Some(&mut args.daemon),
-        Command::Join(args) => Some(&mut args.daemon),
-        Command::Daemon(args) => Some(&mut args.flags),
-        _ => None,
-    };
-    if let (Some(flags), Some((_, matches))) = (flags, matches.subcommand()) {
-        flags.note_written(matches);
+    #[cfg(target_os = "linux")]
+    if let (Command::Host(command), Some((_, matches))) = (&mut cli.command, matches.subcommand()) {
+        command.note_written(matches);
     }
     Ok(cli)
 }
@@ -107,37 +101,18 @@ fn with_switch_values(command: clap::Command) -> clap::Command {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    check_place(&cli)?;
     let target = cli.global.target();
-    // For commands about this machine. Those about the cluster use `target`, which may be another machine.
-    let own_socket = target.socket.clone();
     match cli.command {
-        Command::Shim(args) => return Ok(swarmlet_agent::runtime::process::shim::main(args.args)),
+        #[cfg(target_os = "linux")]
+        Command::Host(command) => return crate::host::run(command, &target),
         Command::Completion(args) => completion(args.shell)?,
-        Command::Daemon(args) => return daemon(*args, &own_socket),
         Command::Lb(args) => match args.command {
             Some(command) => one_thread()?.block_on(commands::lb::run(command, &target))?,
-            None => lb::run(&args)?,
+            #[cfg(target_os = "linux")]
+            None => crate::host::lb::run(&args)?,
+            #[cfg(not(target_os = "linux"))]
+            None => anyhow::bail!("the balancer needs a Linux host: run the command there"),
         },
-        // Many of these processes run on one host, and each request needs little work, so more
-        // threads would only add overhead.
-        Command::Whoami(args) => {
-            one_thread()?.block_on(swarmlet_agent::whoami::serve(args.port, args.finish_within))?
-        }
-        Command::Demo(args) => return one_thread()?.block_on(demo::run(&args)),
-        Command::Install(args) => one_thread()?.block_on(install::install(&args))?,
-        Command::Uninstall(args) => one_thread()?.block_on(install::uninstall(&args))?,
-        Command::Halt => one_thread()?.block_on(install::halt())?,
-        Command::Init(args) => {
-            one_thread()?.block_on(commands::cluster::init(*args, &own_socket))?
-        }
-        Command::Join(args) => {
-            one_thread()?.block_on(commands::cluster::join(*args, &own_socket))?
-        }
-        Command::Leave(args) => one_thread()?.block_on(async {
-            let client = Client::connect(&own_socket).await?;
-            commands::cluster::leave(&args, &client, &own_socket).await
-        })?,
         Command::JoinToken(args) => one_thread()?.block_on(async {
             commands::cluster::join_token(&args, &target.connect().await?).await
         })?,
@@ -150,8 +125,6 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
         Command::Context(command) => commands::context::run(command, &target)?,
-        Command::DialStdio => commands::dial_stdio::run(&target, &one_thread()?)?,
-        Command::Doctor(args) => return one_thread()?.block_on(doctor::run(*args, &own_socket)),
         Command::Node(command) => {
             return one_thread()?
                 .block_on(async { commands::node::run(command, &target.connect().await?).await });
@@ -181,39 +154,6 @@ fn run(cli: Cli) -> Result<ExitCode> {
             });
         }
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Refuses `--host` for commands about the machine on which they run.
-fn check_place(cli: &Cli) -> Result<()> {
-    if let (Some(name), Some(host)) = (cli.command.name_if_local(), cli.global.hosts.first()) {
-        bail!(
-            "`swarmlet {name}` does not support --host: log in to {host}, and run the command there"
-        );
-    }
-    Ok(())
-}
-
-/// A runtime for commands. They wait for one reply, so more threads would only delay the start.
-fn one_thread() -> Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")
-}
-
-/// Runs the daemon, or the supervisor of a detached one.
-fn daemon(args: DaemonArgs, socket: &Path) -> Result<ExitCode> {
-    let layout = args.flags.layout();
-    if args.detached {
-        return supervisor::run(&layout, &args.flags.to_args(), socket);
-    }
-    let mode = match args.supervised {
-        true => Mode::Supervised,
-        false => Mode::Foreground,
-    };
-    swarmlet_daemon::run(layout, args.flags.settings()?, mode, socket)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -264,6 +204,7 @@ fn one_line(error: &anyhow::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::args::host::HostCommand;
 
     #[test]
     fn errors_are_one_line() {
@@ -318,9 +259,9 @@ mod tests {
             let command = command.split_whitespace();
             let cli = parse(["swarmlet"].into_iter().chain(command).chain(words())).unwrap();
             let flags = match cli.command {
-                Command::Init(args) => args.daemon,
-                Command::Join(args) => args.daemon,
-                Command::Daemon(args) => args.flags,
+                Command::Host(HostCommand::Init(args)) => args.daemon,
+                Command::Host(HostCommand::Join(args)) => args.daemon,
+                Command::Host(HostCommand::Daemon(args)) => args.flags,
                 other => panic!("{other:?}"),
             };
             assert!(flags.to_args().iter().eq(words()), "{:?}", flags.to_args());
@@ -332,7 +273,7 @@ mod tests {
         let line = "swarmlet init --task-ports 21000-21999 --ingress-addr 10.0.0.1 \
                     --ingress-addr ::1 --reserve-system-memory 512m --runtime docker";
         let cli = parse(line.split_whitespace()).unwrap();
-        let Command::Init(args) = cli.command else {
+        let Command::Host(HostCommand::Init(args)) = cli.command else {
             panic!("{:?}", cli.command);
         };
         let variables: Vec<String> = args

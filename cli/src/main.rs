@@ -2,23 +2,21 @@
 //!
 //! This crate makes no decisions about the cluster. Start reading at [`args`] (the syntax of the
 //! command line) and [`commands`] (each command makes one call to the daemon). The crate
-//! `swarmlet-daemon` answers these calls.
+//! `swarmlet-daemon` answers these calls. [`host`] has the commands that need Linux.
 
 mod args;
 mod client;
 mod commands;
-mod demo;
-mod doctor;
 mod edge;
 mod event_stream;
-mod install;
-mod lb;
+#[cfg(target_os = "linux")]
+mod host;
 mod log_stream;
 mod output;
 mod progress;
 mod remote;
+mod runtime;
 mod spec;
-mod start;
 mod terminal;
 mod top;
 mod values;

@@ -44,48 +44,81 @@
 //! * After a table is acknowledged, new connections go only to endpoints that this table
 //!   marks as ready.
 
+// Other systems than Linux get only the types with which the command line reads a status.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
 // Lets the unit tests share helpers with the integration tests in `tests`.
 #[cfg(test)]
 extern crate self as swarmlet_lb;
 
+#[cfg(target_os = "linux")]
 pub mod access;
+#[cfg(target_os = "linux")]
 mod balancer;
+#[cfg(target_os = "linux")]
 mod bind;
+#[cfg(target_os = "linux")]
 mod budget;
+#[cfg(target_os = "linux")]
 pub mod choice;
+#[cfg(target_os = "linux")]
 mod clock;
+#[cfg(target_os = "linux")]
 mod connection;
+#[cfg(target_os = "linux")]
 pub mod control;
+#[cfg(target_os = "linux")]
 mod end;
+#[cfg(target_os = "linux")]
 mod engine;
+#[cfg(target_os = "linux")]
 mod event;
+#[cfg(target_os = "linux")]
 mod extension;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+#[cfg(target_os = "linux")]
 mod health;
+#[cfg(target_os = "linux")]
 mod host;
+#[cfg(target_os = "linux")]
 pub mod metrics;
 pub mod network;
+#[cfg(target_os = "linux")]
 pub mod pages;
+#[cfg(target_os = "linux")]
 mod port;
+#[cfg(target_os = "linux")]
 mod probe;
 pub mod proxy;
+#[cfg(target_os = "linux")]
 mod random;
+#[cfg(target_os = "linux")]
 pub mod run;
+#[cfg(target_os = "linux")]
 mod select;
 pub mod settings;
+#[cfg(target_os = "linux")]
 mod shared;
+#[cfg(target_os = "linux")]
 mod socket;
 mod sources;
+#[cfg(target_os = "linux")]
 pub mod standalone;
 pub mod status;
+#[cfg(target_os = "linux")]
 mod syscall;
 pub mod table;
+#[cfg(target_os = "linux")]
 mod timeouts;
 
+#[cfg(target_os = "linux")]
 pub use event::Event;
+#[cfg(target_os = "linux")]
 pub use extension::{Connecting, Extension};
+#[cfg(target_os = "linux")]
 pub use run::{Config, Error, run, run_with};
 pub use settings::{Settings, SilenceLimits};
 pub use sources::SourceLimits;
+#[cfg(target_os = "linux")]
 pub use timeouts::Timeouts;

@@ -9,12 +9,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 11] = [
+const ALLOWED: [(&str, &[&str]); 12] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &[]),
     ("manager", &["core", "proto"]),
-    ("agent", &["core", "proto"]),
+    ("registry", &["core"]),
+    ("agent", &["core", "proto", "registry"]),
     ("lb", &[]),
     ("bpf", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
@@ -26,7 +27,7 @@ const ALLOWED: [(&str, &[&str]); 11] = [
     (
         "cli",
         &[
-            "core", "proto", "agent", "lb", "network", "daemon", "compose",
+            "core", "proto", "agent", "lb", "network", "daemon", "compose", "registry",
         ],
     ),
 ];

@@ -3,16 +3,14 @@
 //! Each group of commands has a file. Nothing here calls the cluster. [`crate::values`]
 //! parses the values of flags, and [`crate::commands`] implements the commands.
 
-mod balancer;
 mod check;
 mod cluster;
-mod daemon;
-mod doctor;
 mod engine;
 mod events;
 mod exec;
 mod file;
-mod install;
+#[cfg(target_os = "linux")]
+pub(crate) mod host;
 mod lb;
 mod logs;
 mod network;
@@ -34,18 +32,14 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::remote::{SocketFrom, SshHost, Target};
 
-pub(crate) use balancer::BalancerFlags;
 pub(crate) use check::CheckFlags;
-pub(crate) use cluster::{InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, RoleArg};
-pub(crate) use daemon::{DaemonArgs, DaemonFlags, DemoArgs, RuntimeArg, ShimArgs, WhoamiArgs};
-pub(crate) use doctor::DoctorArgs;
+pub(crate) use cluster::{JoinTokenArgs, RoleArg};
 pub(crate) use engine::{EngineEditFlags, EngineFlags, NewEngineFlags};
 pub(crate) use events::EventsArgs;
 pub(crate) use exec::ExecArgs;
 pub(crate) use file::{
     ConfigCommand, FileCreateArgs, FileInspectArgs, FileLsArgs, FileRmArgs, SecretCommand,
 };
-pub(crate) use install::{InstallArgs, UninstallArgs};
 pub(crate) use lb::{LbArgs, LbCommand, LbRestartArgs, LbStatusArgs};
 pub(crate) use logs::{LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs};
 pub(crate) use network::{
@@ -133,12 +127,16 @@ impl Global {
 /// Every command.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Initialize a swarm
-    Init(Box<InitArgs>),
-    /// Join a swarm as a worker or manager
-    Join(Box<JoinArgs>),
-    /// Leave the swarm
-    Leave(LeaveArgs),
+    /// Install swarmlet on hosts with ssh, and make them one cluster (for Compose files, see `stack deploy`)
+    ///
+    /// Checks all hosts before it changes any. A repeated call changes nothing, and further hosts join the
+    /// cluster. Commands on this computer then use the cluster.
+    Up(UpArgs),
+    /// Remove swarmlet, its state and its containers from hosts (for Compose files, see `stack rm`)
+    Down(DownArgs),
+    #[cfg(target_os = "linux")]
+    #[command(flatten)]
+    Host(host::HostCommand),
     /// Show or rotate a join token
     JoinToken(JoinTokenArgs),
     /// Show the swarm, role, address, runtime and daemon of this node
@@ -151,21 +149,9 @@ pub(crate) enum Command {
     ///
     /// Services with problems come first. Press l to read the log of the failed task.
     Top(TopArgs),
-    /// Find problems of this host, its node and its swarm, and suggest remedies
-    Doctor(Box<DoctorArgs>),
-    /// Install swarmlet on hosts with ssh, and make them one cluster (for Compose files, see `stack deploy`)
-    ///
-    /// Checks all hosts before it changes any. A repeated call changes nothing, and further hosts join the
-    /// cluster. Commands on this computer then use the cluster.
-    Up(UpArgs),
-    /// Remove swarmlet, its state and its containers from hosts (for Compose files, see `stack rm`)
-    Down(DownArgs),
     /// Manage the hosts that commands connect to by default
     #[command(subcommand)]
     Context(ContextCommand),
-    /// Connect standard input and output with this node's daemon (used by commands on other machines)
-    #[command(hide = true)]
-    DialStdio,
     /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),
@@ -198,45 +184,13 @@ pub(crate) enum Command {
     /// With a terminal (-it), ctrl-c goes to the command. Without one, it ends only this client: the
     /// command gets the end of its input, and continues to run in the container, as in Docker.
     Exec(ExecArgs),
-    /// Run a demo swarm of three nodes on this machine
-    Demo(DemoArgs),
     /// Print a shell completion script
     Completion(CompletionArgs),
-    /// Install swarmlet on this machine as a systemd service
-    Install(InstallArgs),
-    /// Uninstall swarmlet, and stop its daemon, balancer and tasks
-    Uninstall(UninstallArgs),
-    /// Run this node's daemon in the foreground
-    Daemon(Box<DaemonArgs>),
-    /// Stop the daemon, balancer and tasks of this machine's node (used when a package is removed)
-    #[command(hide = true)]
-    Halt,
     /// Show or restart this node's balancer, or run a stand-alone balancer
     Lb(LbArgs),
-    /// Answer HTTP requests with the host name
-    #[command(hide = true)]
-    Whoami(WhoamiArgs),
-    /// Supervise a task of the process runtime (started by the agent)
-    #[command(hide = true)]
-    Shim(ShimArgs),
 }
 
 impl Command {
-    /// The name of a command that works only on the machine on which it runs.
-    pub(crate) fn name_if_local(&self) -> Option<&'static str> {
-        Some(match self {
-            Self::Init(_) => "init",
-            Self::Join(_) => "join",
-            Self::Leave(_) => "leave",
-            Self::Doctor(_) => "doctor",
-            Self::Demo(_) => "demo",
-            Self::Install(_) => "install",
-            Self::Uninstall(_) => "uninstall",
-            Self::Daemon(_) => "daemon",
-            _ => return None,
-        })
-    }
-
     /// Whether the command has `--dry-run`.
     pub(crate) fn is_dry_run(&self) -> bool {
         let flags = match self {

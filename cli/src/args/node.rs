@@ -1,9 +1,9 @@
 //! `node ls/inspect/ps/update/rm`.
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
+use swarmlet_core::model::Availability;
 
 use super::RoleArg;
-use super::daemon::AvailabilityArg;
 use super::{DryRunFlags, Filter, InspectFlags, ListFlags};
 use crate::values::key_value;
 
@@ -104,4 +104,25 @@ pub(crate) struct NodeRmArgs {
     /// Id, id prefix or host name
     #[arg(required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
+}
+
+/// Whether a node takes tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AvailabilityArg {
+    /// Accept new tasks
+    Active,
+    /// Keep the current tasks, but accept no new tasks
+    Pause,
+    /// Move the tasks to other nodes
+    Drain,
+}
+
+impl From<AvailabilityArg> for Availability {
+    fn from(argument: AvailabilityArg) -> Self {
+        match argument {
+            AvailabilityArg::Active => Self::Active,
+            AvailabilityArg::Pause => Self::Pause,
+            AvailabilityArg::Drain => Self::Drain,
+        }
+    }
 }

@@ -40,15 +40,17 @@ async fn status(args: &LbStatusArgs, target: &Target) -> Result<()> {
 }
 
 /// The status of the listening balancer and of those that it has replaced.
+#[cfg(target_os = "linux")]
 async fn all_at(control: &Path) -> Result<Vec<Status>> {
-    let mut generations = vec![at(control).await?];
+    let mut client = swarmlet_lb::control::Client::connect(control).await?;
+    let mut generations = vec![client.status().await?];
     generations.extend(swarmlet_lb::control::replaced(control).await);
     Ok(generations)
 }
 
-async fn at(control: &Path) -> Result<Status> {
-    let mut client = swarmlet_lb::control::Client::connect(control).await?;
-    Ok(client.status().await?)
+#[cfg(not(target_os = "linux"))]
+async fn all_at(_control: &Path) -> Result<Vec<Status>> {
+    anyhow::bail!("--control needs a Linux host: run the command on the host of the balancer")
 }
 
 async fn of_node(client: &Client) -> Result<Vec<Status>> {

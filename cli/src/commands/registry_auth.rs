@@ -1,9 +1,9 @@
 //! Registry credentials of the shell's user, from the configuration of `docker login`.
 
 use anyhow::{Context, Result};
-use swarmlet_agent::registry;
 use swarmlet_core::model::RegistryAuth;
 use swarmlet_proto::v1;
+use swarmlet_registry as registry;
 
 use crate::args::ImageFlags;
 

@@ -42,7 +42,7 @@ pub(super) async fn change(args: &NodeRoleArgs, role: Role, client: &Client) -> 
 }
 
 /// Warns about two managers, which are worse than one: both must be up for any change.
-pub(super) async fn warn_of_two(client: &Client) {
+pub(crate) async fn warn_of_two(client: &Client) {
     // The role was changed, so a failure to list the nodes is not an error.
     let Ok(nodes) = client.nodes().await else {
         return;

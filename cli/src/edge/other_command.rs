@@ -93,9 +93,26 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     ),
 ];
 
+/// The commands that exist only on Linux.
+const OF_HOSTS: [&str; 8] = [
+    "init",
+    "join",
+    "leave",
+    "doctor",
+    "demo",
+    "install",
+    "uninstall",
+    "daemon",
+];
+
 /// What to do instead of a command that its group does not have. The group of `swarmlet volume create` is `volume`, the
 /// group of `swarmlet run` is empty.
 pub(super) fn instead(group: &str, name: &str) -> Option<String> {
+    if group.is_empty() && OF_HOSTS.contains(&name) {
+        return Some(
+            "it needs a Linux host; run it there, or use `swarmlet up HOST...`".to_owned(),
+        );
+    }
     let same = |(of, names, _): &&(&str, &[&str], &str)| *of == group && names.contains(&name);
     if let Some((.., advice)) = INSTEAD.iter().find(same) {
         return Some(advice.replace("{command}", name));
@@ -144,6 +161,17 @@ mod tests {
         ("stack", "config deploy ls ps rm services up down"),
         ("volume", "create inspect ls prune rm update"),
     ];
+
+    #[test]
+    fn every_command_for_hosts_is_explained_on_other_systems() {
+        use clap::Subcommand;
+
+        let root = crate::args::host::HostCommand::augment_subcommands(clap::Command::new(""));
+        let shown = root.get_subcommands().filter(|one| !one.is_hide_set());
+        let names: Vec<_> = shown.map(clap::Command::get_name).collect();
+        assert_eq!(names, OF_HOSTS);
+        assert!(instead("", "init").unwrap().contains("needs a Linux host"));
+    }
 
     /// Either swarmlet has the command, or the error says what to do instead.
     #[test]

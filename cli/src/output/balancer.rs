@@ -5,8 +5,7 @@ mod json;
 use std::time::Duration;
 
 use swarmlet_core::model::Timestamp;
-use swarmlet_lb::access::Format;
-use swarmlet_lb::settings::InForce;
+use swarmlet_lb::settings::{Format, InForce};
 use swarmlet_lb::status::{
     ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, RemovedEndpoint, Status,
     Traffic,

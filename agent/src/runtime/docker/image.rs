@@ -10,10 +10,10 @@ use bollard::errors::Error;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
+use swarmlet_registry::{self as registry, RegistryError};
 
 use super::{Answer, CALL_DEADLINE, DockerRuntime};
 use crate::cause::chain;
-use crate::registry::{self, RegistryError};
 use crate::runtime::RuntimeError;
 
 /// How long a pull may make no progress. The total time has no limit, because images are large and links can be slow.

@@ -39,6 +39,7 @@ use swarmlet_core::model::{
     ContainerStatus, NetworkId, RegistryAuth, ResolvedImage, Resources, RuntimeKind, Task, TaskId,
     TaskPort, cut,
 };
+use swarmlet_registry as registry;
 use tokio::sync::Mutex;
 
 use self::cache::Cache;
@@ -52,7 +53,6 @@ use super::log::{LogLine, LogQuery};
 use super::{
     Container, Engine, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent, Scope, go_arch,
 };
-use crate::registry;
 
 /// The engine's default address.
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";

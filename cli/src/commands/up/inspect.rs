@@ -76,7 +76,7 @@ fn problems(output: &str) -> Vec<Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::Finding as Found;
+    use crate::host::doctor::Finding as Found;
 
     #[test]
     fn only_problems_prevent_an_installation() {

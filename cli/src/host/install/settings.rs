@@ -13,7 +13,7 @@ use super::place::place;
 pub(crate) const PATH: &str = "/etc/swarmlet/swarmlet.env";
 
 /// Contents of a new file: every setting, commented out.
-pub(super) const TEXT: &str = include_str!("../../../packaging/swarmlet.env");
+pub(super) const TEXT: &str = include_str!("../../../../packaging/swarmlet.env");
 
 /// Writes settings into the file that the unit reads, and returns the new lines. Existing
 /// settings with the same value are not changed, so a repeated call has no effect.

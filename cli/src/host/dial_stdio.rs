@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use tokio::runtime::Runtime;
 
 use crate::client::Client;
-use crate::install::settings;
+use crate::host::install::settings;
 use crate::remote::{Greeting, SocketFrom, Target};
 
 /// Bytes to copy at a time.

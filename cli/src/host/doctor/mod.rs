@@ -18,7 +18,8 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 use swarmlet_daemon::{Layout, NodeRecord, Settings, advertise};
 
-use crate::args::{DoctorArgs, Format};
+use crate::args::Format;
+use crate::args::host::DoctorArgs;
 use crate::output::{Row, Style, columns, list, print};
 
 /// Severity of a finding.

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use swarmlet_daemon::Layout;
 use swarmlet_daemon::halt::{self, Halted};
 
-use crate::args::{InstallArgs, UninstallArgs};
+use crate::args::host::{InstallArgs, UninstallArgs};
 use crate::output::print;
 use files::Files;
 use place::Change;

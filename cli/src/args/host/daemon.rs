@@ -8,34 +8,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::parser::ValueSource;
 use clap::{Args, ValueEnum};
-use swarmlet_core::model::{Availability, RuntimeKind};
+use swarmlet_core::model::RuntimeKind;
 use swarmlet_daemon::{
     DEFAULT_DATA_DIR, Layout, Settings, StoredSettings, address, generic_resources,
 };
 
-use super::BalancerFlags;
+use super::balancer::BalancerFlags;
 use crate::values;
-
-/// Whether a node takes tasks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum AvailabilityArg {
-    /// Accept new tasks
-    Active,
-    /// Keep the current tasks, but accept no new tasks
-    Pause,
-    /// Move the tasks to other nodes
-    Drain,
-}
-
-impl From<AvailabilityArg> for Availability {
-    fn from(argument: AvailabilityArg) -> Self {
-        match argument {
-            AvailabilityArg::Active => Self::Active,
-            AvailabilityArg::Pause => Self::Pause,
-            AvailabilityArg::Drain => Self::Drain,
-        }
-    }
-}
 
 /// What runs the containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -12,10 +12,10 @@ use super::settings;
 use super::systemd::UNIT;
 
 /// The systemd unit, as installed by packages.
-const UNIT_TEXT: &str = include_str!("../../../packaging/swarmlet.service");
+const UNIT_TEXT: &str = include_str!("../../../../packaging/swarmlet.service");
 
 /// The permissions of the balancer's units, as installed by packages.
-const LB_TEXT: &str = include_str!("../../../packaging/swarmlet-lb.conf");
+const LB_TEXT: &str = include_str!("../../../../packaging/swarmlet-lb.conf");
 
 /// Path of that file below the directory of units. systemd applies it to each unit whose name
 /// starts with this prefix.

@@ -10,10 +10,10 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use swarmlet_daemon::log_file;
 use tokio::time::Instant;
 
-use crate::args::DaemonFlags;
+use crate::args::host::DaemonFlags;
 use crate::client::{Client, ClientError};
-use crate::install::settings;
-use crate::install::systemd::{self, UNIT};
+use crate::host::install::settings;
+use crate::host::install::systemd::{self, UNIT};
 
 /// Time for a daemon to answer on its socket. This takes tens of milliseconds, because the daemon
 /// answers before it restores its node.

@@ -2,6 +2,9 @@
 //!
 //! Docker stores them in `config.json` as base64 of `user:password` per registry, or leaves them to a helper program
 //! (`docker-credential-NAME`), for all registries or for some.
+//!
+//! The agent and the command line both use this crate. It does not connect to registries. Start reading at
+//! [`credentials`].
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -274,5 +277,4 @@ fn encode(credentials: &Credentials) -> RegistryAuth {
 }
 
 #[cfg(test)]
-#[path = "registry_tests.rs"]
 mod tests;

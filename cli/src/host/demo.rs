@@ -15,7 +15,7 @@ use swarmlet_agent::runtime;
 use swarmlet_core::model::RuntimeKind;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{DemoArgs, RuntimeArg};
+use crate::args::host::{DemoArgs, RuntimeArg};
 use crate::output::print;
 use image::Image;
 use nodes::Nodes;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::Format;
 use super::daemon::DaemonFlags;
+use crate::args::Format;
 
 /// `swarmlet doctor`.
 #[derive(Debug, Args)]

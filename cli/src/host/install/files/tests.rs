@@ -111,7 +111,7 @@ fn every_setting_of_the_file_is_one_of_the_daemon() {
 
 #[test]
 fn the_packages_changelog_begins_with_this_version() {
-    let changelog = include_str!("../../../../packaging/deb/changelog");
+    let changelog = include_str!("../../../../../packaging/deb/changelog");
     let expected = concat!("swarmlet (", env!("CARGO_PKG_VERSION"), "-1) ");
     assert!(changelog.starts_with(expected), "{changelog}");
 }

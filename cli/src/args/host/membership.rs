@@ -1,0 +1,84 @@
+//! `init`, `join`, `leave`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use swarmlet_core::model::{Cidr, ClusterSpec};
+
+use super::daemon::DaemonFlags;
+use crate::args::node::AvailabilityArg;
+
+/// `swarmlet init`.
+#[derive(Debug, Args)]
+pub(crate) struct InitArgs {
+    /// Address at which other nodes reach this node [default: the address of --listen-addr, or the
+    /// machine's only address]
+    #[arg(long, value_name = "ADDRESS[:PORT]")]
+    pub(crate) advertise_addr: Option<String>,
+    /// Availability of the node for tasks
+    #[arg(long, value_enum, default_value = "active")]
+    pub(crate) availability: AvailabilityArg,
+    /// Number of ended tasks to keep for each slot; `service ps` shows them
+    #[arg(
+        long,
+        default_value_t = 5,
+        value_name = "N",
+        conflicts_with = "force_new_cluster"
+    )]
+    pub(crate) task_history_limit: u32,
+    /// Time in state Unknown after which the tasks of a node are replaced on other nodes
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "3s",
+        value_parser = crate::values::duration,
+        conflicts_with = "force_new_cluster"
+    )]
+    pub(crate) node_replace_delay: std::time::Duration,
+    /// IPv4 address pool for container networks
+    #[arg(
+        long,
+        value_name = "CIDR",
+        default_value = ClusterSpec::DEFAULT_ADDRESS_POOL,
+        value_parser = crate::values::address_pool,
+        conflicts_with = "force_new_cluster"
+    )]
+    pub(crate) default_addr_pool: Cidr,
+    /// Recover from the permanent loss of most managers: make this node the only manager, and keep
+    /// the services, tasks, workers and tokens
+    #[arg(long, conflicts_with = "availability")]
+    pub(crate) force_new_cluster: bool,
+    #[command(flatten)]
+    pub(crate) daemon: DaemonFlags,
+}
+
+/// `swarmlet join`.
+#[derive(Debug, Args)]
+pub(crate) struct JoinArgs {
+    /// Managers to contact, by name or address, tried in order [default port: 2377]
+    #[arg(required = true, value_name = "HOST[:PORT]")]
+    pub(crate) remotes: Vec<String>,
+    /// Join token, printed by `swarmlet join-token` on a manager; determines the role
+    #[arg(long, required_unless_present = "token_file")]
+    pub(crate) token: Option<String>,
+    /// File that contains the token (other users of this machine can read the command line)
+    #[arg(long, value_name = "PATH", conflicts_with = "token")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Address at which other nodes reach this node [default: the address of --listen-addr, or the
+    /// local address of the connection to the manager]
+    #[arg(long, value_name = "ADDRESS[:PORT]")]
+    pub(crate) advertise_addr: Option<String>,
+    /// Availability of the node for tasks
+    #[arg(long, value_enum, default_value = "active")]
+    pub(crate) availability: AvailabilityArg,
+    #[command(flatten)]
+    pub(crate) daemon: DaemonFlags,
+}
+
+/// `swarmlet leave`.
+#[derive(Debug, Args)]
+pub(crate) struct LeaveArgs {
+    /// Leave even if this node is a manager and the swarm or its state would be lost
+    #[arg(short, long)]
+    pub(crate) force: bool,
+}

@@ -1,0 +1,73 @@
+//! The commands that work on the machine on which they run. They exist only on Linux.
+
+mod balancer;
+mod daemon;
+mod doctor;
+mod install;
+mod membership;
+
+use clap::{ArgMatches, Subcommand};
+
+pub(crate) use daemon::{DaemonArgs, DaemonFlags, DemoArgs, RuntimeArg, ShimArgs, WhoamiArgs};
+pub(crate) use doctor::DoctorArgs;
+pub(crate) use install::{InstallArgs, UninstallArgs};
+pub(crate) use membership::{InitArgs, JoinArgs, LeaveArgs};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum HostCommand {
+    /// Initialize a swarm
+    Init(Box<InitArgs>),
+    /// Join a swarm as a worker or manager
+    Join(Box<JoinArgs>),
+    /// Leave the swarm
+    Leave(LeaveArgs),
+    /// Find problems of this host, its node and its swarm, and suggest remedies
+    Doctor(Box<DoctorArgs>),
+    /// Run a demo swarm of three nodes on this machine
+    Demo(DemoArgs),
+    /// Install swarmlet on this machine as a systemd service
+    Install(InstallArgs),
+    /// Uninstall swarmlet, and stop its daemon, balancer and tasks
+    Uninstall(UninstallArgs),
+    /// Run this node's daemon in the foreground
+    Daemon(Box<DaemonArgs>),
+    /// Stop the daemon, balancer and tasks of this machine's node (used when a package is removed)
+    #[command(hide = true)]
+    Halt,
+    /// Connect standard input and output with this node's daemon (used by commands on other machines)
+    #[command(hide = true)]
+    DialStdio,
+    /// Answer HTTP requests with the host name
+    #[command(hide = true)]
+    Whoami(WhoamiArgs),
+    /// Supervise a task of the process runtime (started by the agent)
+    #[command(hide = true)]
+    Shim(ShimArgs),
+}
+
+impl HostCommand {
+    /// The name of the command, unless it is hidden.
+    pub(crate) fn name(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Init(_) => "init",
+            Self::Join(_) => "join",
+            Self::Leave(_) => "leave",
+            Self::Doctor(_) => "doctor",
+            Self::Demo(_) => "demo",
+            Self::Install(_) => "install",
+            Self::Uninstall(_) => "uninstall",
+            Self::Daemon(_) => "daemon",
+            _ => return None,
+        })
+    }
+
+    /// Notes the daemon's settings as the user wrote them. `matches` are those of the command.
+    pub(crate) fn note_written(&mut self, matches: &ArgMatches) {
+        match self {
+            Self::Init(args) => args.daemon.note_written(matches),
+            Self::Join(args) => args.daemon.note_written(matches),
+            Self::Daemon(args) => args.flags.note_written(matches),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! `init`, `join`, `leave`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use swarmlet_core::model::{Availability, ClusterSpec};
+use swarmlet_daemon::is_own;
+use swarmlet_daemon::resolve::check as check_address;
+use swarmlet_proto::v1;
+use tokio::time::{Instant, sleep};
+
+use crate::args::host::{InitArgs, JoinArgs, LeaveArgs};
+use crate::client::{Client, call_within};
+use crate::commands::role::warn_of_two;
+use crate::host::start::{self, Started};
+use crate::output::print;
+
+/// Deadline for `join`: several addresses may each take seconds to time out, and a new manager must
+/// catch up before it counts. The daemon tries this for two minutes, and then undoes the join.
+const JOIN_DEADLINE: Duration = Duration::from_secs(200);
+
+/// Deadline for `leave`: every task of the node may use its full grace period.
+const LEAVE_DEADLINE: Duration = Duration::from_secs(180);
+
+/// Time for a daemon that died during a request to restart.
+const BACK_WITHIN: Duration = Duration::from_secs(5);
+
+/// Interval between two checks of the daemon.
+const POLL: Duration = Duration::from_millis(50);
+
+/// Makes this node the first of a new cluster.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
+    let (client, started) = start::ensure(socket, &args.daemon).await?;
+    let spec = ClusterSpec {
+        task_history_limit: args.task_history_limit,
+        node_replace_delay: args.node_replace_delay,
+        address_pool: args.default_addr_pool,
+        ..ClusterSpec::default()
+    };
+    let request = v1::InitRequest {
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        availability: Availability::from(args.availability).to_string(),
+        spec: Some((&spec).into()),
+        force_new_cluster: args.force_new_cluster,
+    };
+    let answer = call_within(JOIN_DEADLINE, client.local().init(request)).await;
+    if args.force_new_cluster {
+        if answer.is_err() && is_in_no_swarm(&client).await {
+            started.undo(socket).await;
+        }
+        return print_alone(&answer?);
+    }
+    let answer = undo_start(answer, started, &client, socket).await?;
+    warn_of_elsewhere(&answer.address);
+    print(&format!(
+        "Swarm initialized: current node ({}) is now a manager.\n\n\
+         To add a worker to this swarm, run the following command:\n\n    \
+         swarmlet join --token {} {}\n\n\
+         To add a manager to this swarm, run 'swarmlet join-token manager' and follow the \
+         instructions.\n\n",
+        answer.node_id, answer.worker_token, answer.address
+    ))?;
+    Ok(())
+}
+
+/// Warns about an --advertise-addr that is not an address of this machine. Otherwise a typing error
+/// would only show on the other nodes, as an unreachable host.
+fn warn_of_elsewhere(address: &str) {
+    let Ok(address) = address.parse::<SocketAddr>() else {
+        return;
+    };
+    if !is_own(address.ip()) {
+        eprintln!(
+            "WARNING: {} is not an address of this machine. This is correct only if NAT forwards \
+             the address to this machine. Otherwise, run `swarmlet leave --force` and try again \
+             with the correct --advertise-addr.",
+            address.ip()
+        );
+    }
+}
+
+/// Whether the daemon has no node. If it has one, the daemon continues to run, even if the request
+/// failed: the daemon may have died during the request and may be restoring the node.
+async fn is_in_no_swarm(client: &Client) -> bool {
+    let end = Instant::now() + BACK_WITHIN;
+    while Instant::now() < end {
+        match client.info().await {
+            Ok(info) if info.state != "starting" => return info.state == "inactive",
+            Ok(_) | Err(_) => sleep(POLL).await,
+        }
+    }
+    false
+}
+
+/// Prints the state of the swarm after `--force-new-cluster`, and how managers join it again.
+fn print_alone(answer: &v1::InitResponse) -> Result<()> {
+    print(&format!(
+        "Swarm initialized: current node ({}) is now the only manager, and services continue to \
+         run.\n\n",
+        answer.node_id
+    ))?;
+    if !answer.left_behind.is_empty() {
+        print(&format!(
+            "Lost managers: {}. If one of them comes back, run 'swarmlet leave --force' on it and \
+             join it again. To remove it from the list of nodes, run 'swarmlet node rm'.\n\n",
+            answer.left_behind.join(", ")
+        ))?;
+    }
+    print(
+        "To add a manager to this swarm, run 'swarmlet join-token manager' and follow the \
+         instructions.\n\n",
+    )?;
+    Ok(())
+}
+
+/// Stops a daemon that was started for a request that failed. It would block the next attempt,
+/// which may use other settings.
+async fn undo_start<T, E>(
+    answer: Result<T, E>,
+    started: Started,
+    client: &Client,
+    socket: &Path,
+) -> Result<T>
+where
+    anyhow::Error: From<E>,
+{
+    match answer {
+        Ok(answer) => Ok(answer),
+        Err(error) => {
+            if is_in_no_swarm(client).await {
+                started.undo(socket).await;
+            }
+            Err(error.into())
+        }
+    }
+}
+
+/// Adds this node to an existing cluster.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
+    let token = match (args.token, args.token_file) {
+        (Some(token), _) => token,
+        (None, Some(path)) => std::fs::read_to_string(&path)
+            .with_context(|| format!("cannot read the token from {}", path.display()))?,
+        (None, None) => String::new(),
+    };
+    let token = token.trim().to_owned();
+    // Check the token and the addresses before a daemon is started for them.
+    token.parse::<swarmlet_proto::token::JoinToken>()?;
+    for remote in &args.remotes {
+        if let Err(error) = check_address(remote) {
+            bail!("{error}; {}", error.remedy());
+        }
+    }
+    let (client, started) = start::ensure(socket, &args.daemon).await?;
+    let request = v1::LocalJoinRequest {
+        token,
+        remotes: args.remotes,
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        availability: Availability::from(args.availability).to_string(),
+    };
+    let answer = call_within(JOIN_DEADLINE, client.local().join(request)).await;
+    let answer = undo_start(answer, started, &client, socket).await?;
+    // The node has joined, even if the daemon fails afterwards.
+    if let Ok(info) = client.info().await {
+        warn_of_elsewhere(&info.address);
+    }
+    print(&format!("This node joined a swarm as a {}.\n", answer.role))?;
+    if answer.unheard {
+        eprintln!(
+            "WARNING: the managers have not received a heartbeat of this node yet. Until then, \
+             `swarmlet node ls` shows the node as Unknown, and later as Down. If this continues, \
+             run `swarmlet doctor`."
+        );
+    }
+    if answer.role == "manager" {
+        warn_of_two(&client).await;
+    }
+    Ok(())
+}
+
+/// Removes this node from its cluster.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn leave(args: &LeaveArgs, client: &Client, socket: &Path) -> Result<()> {
+    let pid = client.info().await.map(|info| info.pid)?;
+    let request = v1::LeaveRequest { force: args.force };
+    call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
+    start::wait_for_end(socket, pid).await;
+    print("Node left the swarm.\n")?;
+    Ok(())
+}

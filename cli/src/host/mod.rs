@@ -1,0 +1,72 @@
+//! The commands that work on the machine on which they run, and need Linux.
+//!
+//! Only this module and its arguments use the daemon, the agent and the running balancer. The rest of
+//! the crate is a client, which also compiles for macOS.
+
+mod demo;
+mod dial_stdio;
+pub(crate) mod doctor;
+mod install;
+pub(crate) mod lb;
+mod membership;
+mod start;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use swarmlet_agent::{runtime::process::shim, whoami};
+use swarmlet_daemon::{Mode, supervisor};
+
+use crate::args::host::{DaemonArgs, HostCommand};
+use crate::client::Client;
+use crate::remote::Target;
+use crate::runtime::one_thread;
+
+/// Runs a command on this machine, even if other commands use a saved cluster.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
+    if let (Some(name), Some(host)) = (command.name(), target.hosts.first()) {
+        bail!(
+            "`swarmlet {name}` does not support --host: log in to {host}, and run the command there"
+        );
+    }
+    let socket = &target.socket;
+    match command {
+        HostCommand::Init(args) => one_thread()?.block_on(membership::init(*args, socket))?,
+        HostCommand::Join(args) => one_thread()?.block_on(membership::join(*args, socket))?,
+        HostCommand::Leave(args) => one_thread()?.block_on(async {
+            membership::leave(&args, &Client::connect(socket).await?, socket).await
+        })?,
+        HostCommand::Doctor(args) => return one_thread()?.block_on(doctor::run(*args, socket)),
+        HostCommand::Demo(args) => return one_thread()?.block_on(demo::run(&args)),
+        HostCommand::Install(args) => one_thread()?.block_on(install::install(&args))?,
+        HostCommand::Uninstall(args) => one_thread()?.block_on(install::uninstall(&args))?,
+        HostCommand::Daemon(args) => return daemon(*args, socket),
+        HostCommand::Halt => one_thread()?.block_on(install::halt())?,
+        HostCommand::DialStdio => dial_stdio::run(target, &one_thread()?)?,
+        // Many of these processes run on one host, and each request needs little work, so more
+        // threads would only add overhead.
+        HostCommand::Whoami(args) => {
+            one_thread()?.block_on(whoami::serve(args.port, args.finish_within))?
+        }
+        HostCommand::Shim(args) => return Ok(shim::main(args.args)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the daemon, or the supervisor of a detached one.
+fn daemon(args: DaemonArgs, socket: &Path) -> Result<ExitCode> {
+    let layout = args.flags.layout();
+    if args.detached {
+        return supervisor::run(&layout, &args.flags.to_args(), socket);
+    }
+    let mode = match args.supervised {
+        true => Mode::Supervised,
+        false => Mode::Foreground,
+    };
+    swarmlet_daemon::run(layout, args.flags.settings()?, mode, socket)?;
+    Ok(ExitCode::SUCCESS)
+}
