@@ -1,5 +1,5 @@
 //! Logging of long-running processes: to stderr, with level `info` and above unless `SWARMLET_LOG`
-//! sets another filter (`debug`, `info,swarmlet_manager=trace`…).
+//! sets another filter (`debug`, `info,swarmlet_manager=debug`…).
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
