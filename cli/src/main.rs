@@ -20,6 +20,7 @@ mod spec;
 mod terminal;
 mod top;
 mod values;
+mod version;
 
 use std::process::ExitCode;
 

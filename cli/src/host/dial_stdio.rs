@@ -56,6 +56,7 @@ async fn greeting(socket: &Path) -> Result<Greeting> {
     let role = Some(info.role).filter(|role| !role.is_empty());
     Ok(Greeting {
         role: role.unwrap_or(info.state),
+        version: info.program_version,
     })
 }
 

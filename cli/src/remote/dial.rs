@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -16,6 +16,7 @@ use super::SshHost;
 use super::failure::Failure;
 use super::greeting::Greeting;
 use super::ssh::{Running, Stream};
+use crate::version::{OWN_VERSION, skew_warning};
 
 /// Connects to the daemon of the host. Only `swarmlet dial-stdio` runs as root, so that `sudoers` can allow this
 /// command alone.
@@ -114,8 +115,21 @@ async fn dial(host: &SshHost, is_only: bool) -> Result<Stream, Failure> {
     })?;
     match greeting.obstacle() {
         Some(reason) if !is_only => Err(Failure::new(reason, "name a manager instead")),
-        _ => Ok(running.into_stream()),
+        _ => {
+            warn_of_skew(&greeting);
+            Ok(running.into_stream())
+        }
     }
+}
+
+/// Checks only the first connection of a command: a later warning would disturb the screen of `top`.
+fn warn_of_skew(greeting: &Greeting) {
+    static CHECKED: Once = Once::new();
+    CHECKED.call_once(|| {
+        if let Some(warning) = skew_warning(OWN_VERSION, &greeting.version) {
+            eprintln!("WARNING: {warning}");
+        }
+    });
 }
 
 async fn greeting(running: &mut Running) -> Result<Greeting, Failure> {

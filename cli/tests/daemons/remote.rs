@@ -216,3 +216,26 @@ fn saved_hosts_are_the_default() {
     laptop.ok("", &["context", "rm"]);
     assert_eq!(laptop.ok("", &["context", "show"]), local);
 }
+
+#[test]
+fn commands_work_with_hosts_of_other_versions() {
+    let cluster = Cluster::with_workers(0);
+    let laptop = Laptop::new(&cluster);
+    // This host replaces the version in its greeting.
+    let own = env!("CARGO_PKG_VERSION");
+    let filter = format!(r#"{{ read -r line; echo "${{line%{own}}}$VERSION"; exec cat; }}"#);
+    let ssh = format!("{} | {filter}\n", SSH.trim_end());
+    fs::write(laptop.nodes.join("programs/ssh"), ssh).unwrap();
+    let warnings = |ahead: u64| {
+        let minor: u64 = env!("CARGO_PKG_VERSION_MINOR").parse().unwrap();
+        let version = format!("{}.{}.0", env!("CARGO_PKG_VERSION_MAJOR"), minor + ahead);
+        let mut command = laptop.command("node0", &["node", "ls", "-q"]);
+        let output = Output::of(command.env("VERSION", version));
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
+        output.stderr
+    };
+    assert_eq!(warnings(1), "");
+    let said = warnings(2);
+    assert!(said.contains("one minor version at most"), "{said}");
+}

@@ -24,10 +24,11 @@ use crate::args::UpArgs;
 use crate::client::Client;
 use crate::output::{columns, print};
 use crate::remote::{Chosen, Failure, SavedCluster, SavedFile, SshHost, Target, connect};
+use crate::version::OWN_VERSION;
 use carry_out::{Done, Work, carry_out};
 use inspect::{Inspected, inspect};
 use plan::{Change, Home, Wish, changes, home};
-use program::{Delivery, OWN_VERSION, Program, offered};
+use program::{Delivery, Program, offered};
 
 /// Hosts with what went wrong there.
 pub(super) type Failures<'a> = Vec<(&'a SshHost, Failure)>;

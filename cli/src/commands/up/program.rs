@@ -7,9 +7,7 @@ use ring::digest::{SHA256, digest};
 
 use super::facts::Facts;
 use crate::remote::Failure;
-
-/// The version of this program.
-pub(super) const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
+use crate::version::{OWN_VERSION, numbers};
 
 /// A program for Linux hosts.
 pub(super) struct Program {
@@ -29,7 +27,7 @@ pub(super) enum Delivery {
     Upgrade(usize),
 }
 
-/// The programs that the user offers, and this one if it is for Linux.
+/// The programs that the user offers, this one if it is for Linux, and those that were installed with it.
 ///
 /// # Errors
 /// A file cannot be read, or is no program for Linux.
@@ -44,9 +42,28 @@ pub(super) fn offered(paths: &[PathBuf]) -> Result<Vec<Program>> {
             )
         })?);
     }
-    let own = std::env::current_exe().context("cannot find the path of this program")?;
+    let own = std::env::current_exe()
+        .and_then(std::fs::canonicalize)
+        .context("cannot find the path of this program")?;
     programs.extend(read(&own)?);
+    for path in of_release(&own) {
+        programs.extend(read(&path)?);
+    }
     Ok(programs)
+}
+
+/// The Linux programs of this version: in the directory of this program, or where `install.sh` puts them.
+fn of_release(own: &Path) -> Vec<PathBuf> {
+    let installed = own
+        .ancestors()
+        .nth(2)
+        .map(|prefix| prefix.join("lib/swarmlet"));
+    let directories = own.parent().into_iter().chain(installed.as_deref());
+    let names = ["amd64", "arm64"].map(|one| format!("swarmlet-{OWN_VERSION}-linux-{one}"));
+    directories
+        .flat_map(|directory| names.iter().map(|name| directory.join(name)))
+        .filter(|path| path.exists())
+        .collect()
 }
 
 fn read(path: &Path) -> Result<Option<Program>> {
@@ -124,17 +141,10 @@ pub(super) fn delivery(facts: &Facts, programs: &[Program]) -> Result<Delivery, 
 fn missing(machine: &str) -> Failure {
     Failure::new(
         format!("this program does not run on the host ({machine})"),
-        format!("give a program for Linux on {machine} with --binary"),
+        format!(
+            "run install.sh with --client, or give a program for Linux on {machine} with --binary"
+        ),
     )
-}
-
-/// The numbers of a version such as `0.10.2-rc1`.
-fn numbers(version: &str) -> Vec<u64> {
-    let release = version.split(['-', '+']).next().unwrap_or_default();
-    release
-        .split('.')
-        .map_while(|part| part.parse().ok())
-        .collect()
 }
 
 #[cfg(test)]
@@ -219,7 +229,21 @@ mod tests {
             text.to_string().contains("not a program for Linux"),
             "{text}"
         );
-        assert_eq!(numbers("0.10.2-rc1"), [0, 10, 2]);
-        assert!(numbers("0.10.0") > numbers("0.9.9"));
+    }
+
+    #[test]
+    fn programs_of_the_same_release_are_found() {
+        let prefix = tempfile::tempdir().unwrap();
+        let paths = [
+            format!("bin/swarmlet-{OWN_VERSION}-linux-amd64"),
+            format!("lib/swarmlet/swarmlet-{OWN_VERSION}-linux-arm64"),
+            "lib/swarmlet/swarmlet-0.0.1-linux-amd64".to_owned(),
+        ]
+        .map(|path| prefix.path().join(path));
+        for path in &paths {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        assert_eq!(of_release(&prefix.path().join("bin/swarmlet")), paths[..2]);
     }
 }

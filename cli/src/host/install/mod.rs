@@ -100,7 +100,7 @@ pub(crate) async fn uninstall(args: &UninstallArgs) -> Result<()> {
     {
         bail!(
             "swarmlet was installed by a package ({}): remove the package (apt-get remove \
-             swarmlet)",
+             swarmlet, or dnf remove swarmlet)",
             unit.display()
         );
     }
