@@ -4,6 +4,7 @@
 //! The machines are those of the tests of the package: a stand-in for systemctl starts the daemon as the unit says.
 
 mod computer;
+mod top;
 
 use std::{thread, time::Duration};
 
@@ -195,6 +196,7 @@ fn use_cluster(cluster: &Cluster, computer: &Computer<'_>) -> Result<()> {
     ];
     computer.done(&service)?;
     cluster.all_answer(80)?;
+    top::shows_the_cluster(computer)?;
     computer.write(
         "compose.yaml",
         "services: {page: {image: whoami, network_mode: host, env_file: page.env}}\n",

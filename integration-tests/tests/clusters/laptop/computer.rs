@@ -107,6 +107,21 @@ impl<'a> Computer<'a> {
         self.run(&["script", "-qec", &line, "/dev/null"])?.success()
     }
 
+    /// Runs a command of tmux, with a server that belongs to this computer.
+    pub(crate) fn tmux(&self, args: &[&str]) -> Result<String> {
+        let socket = self.directory.join("tmux").display().to_string();
+        let tmux = [
+            "env",
+            "SHELL=/bin/sh",
+            "tmux",
+            "-f",
+            "/dev/null",
+            "-S",
+            &socket,
+        ];
+        self.run(&[&tmux, args].concat())?.success()
+    }
+
     /// Starts `swarmlet ARGS` in the background.
     pub(crate) fn start(&self, args: &[&str]) -> Result<Child> {
         let program = self.program().display().to_string();
