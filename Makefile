@@ -10,7 +10,7 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 # One target for each file. `make test-fast` also runs them, with their seeds.
 FUZZ_TARGETS = $(basename $(notdir $(wildcard lb/fuzz/targets/*.rs)))
 
-.PHONY: help build deb demo check advisories fuzz mutants test test-fast test-smoke test-hosts test-build test-units test-scenarios test-loopback test-raft test-daemons test-crates \
+.PHONY: help build deb release top-picture demo check advisories fuzz mutants test test-fast test-smoke test-hosts test-build test-units test-scenarios test-loopback test-raft test-daemons test-crates \
 	faults-doc generate static deny \
 	bench bench-core bench-lb bench-mesh bench-network bench-node bench-cluster bench-binaries
 
@@ -22,6 +22,22 @@ build: ## Builds the static binary, optimised.
 
 deb: build ## Builds the Debian package, in target/debian.
 	packaging/deb/build $(TARGET_DIR)/$(TRIPLE)/release/swarmlet $(VERSION)-1 $(TARGET_DIR)/debian
+
+PLATFORMS = linux-amd64 linux-arm64 macos-amd64 macos-arm64
+DIST = $(TARGET_DIR)/dist
+
+release: ## Builds programs, packages, install.sh and checksums in target/dist, to be published at ADDRESS=URL.
+	@test -n '$(ADDRESS)' || { echo "ADDRESS is missing: run make release ADDRESS=https://example.com/swarmlet"; exit 1; }
+	rm -rf '$(DIST)'
+	for platform in $(PLATFORMS); do \
+		packaging/release/compile $$platform '$(DIST)'/swarmlet-$(VERSION)-$$platform || exit 1; \
+	done
+	packaging/release/assemble '$(DIST)' $(VERSION) '$(ADDRESS)'
+
+top-picture: ## Makes docs/top.svg from `swarmlet top` on a cluster on this machine; needs tmux and Python.
+	$(BUILD) --bins
+	docs/top-picture/capture $(DEBUG)/swarmlet >$(TARGET_DIR)/top.ansi
+	docs/top-picture/to-svg $(TARGET_DIR)/top.ansi docs/top.svg
 
 demo: ## Starts three nodes and ten containers on this machine, and sends requests; Ctrl-C ends it.
 	$(CARGO) run --locked -- demo $(ARGS)
@@ -136,7 +152,7 @@ test-hosts: test-build ## Clusters on separate hosts: network namespaces, each w
 	$(DEBUG)/hosts 1 env -C $(CURDIR) $(TEST) --test docker -- --nocapture
 
 faults-doc: test-build ## Writes docs/faults.md from the measurements of the last test-hosts.
-	$(TEST) -q --test clusters -- --list faults:: package:: leader_is_killed a_leaving_node grace:: \
+	$(TEST) -q --test clusters -- --list --skip script:: faults:: package:: leader_is_killed a_leaving_node grace:: \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
 	cp $(TARGET_DIR)/faults.md docs/faults.md
 

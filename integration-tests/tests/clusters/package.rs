@@ -7,6 +7,7 @@
 
 mod boot;
 pub(crate) mod machine;
+mod script;
 mod system;
 
 use std::{thread, time::Duration};

@@ -108,12 +108,12 @@ impl<'a> Machine<'a> {
         Ok(self.run(line)?.success()?.trim_end().to_owned())
     }
 
-    /// Copies a file onto the machine.
+    /// Copies a file or a directory onto the machine.
     pub(crate) fn copy(&self, from: &Path, to: &str) -> Result<()> {
         // The path is the same in the host's mount namespace, and hidden in the chroot.
         let target = format!("{}{to}", self.root);
         let from = from.display().to_string();
-        self.host.run("cp", &[&from, &target])?.success()?;
+        self.host.run("cp", &["-rL", &from, &target])?.success()?;
         Ok(())
     }
 
