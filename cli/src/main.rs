@@ -4,6 +4,9 @@
 //! command line) and [`commands`] (each command makes one call to the daemon). The crate
 //! `swarmlet-daemon` answers these calls. [`host`] has the commands that need Linux.
 
+// Shared modules have a few items that only `host` uses. The build for Linux finds unused code.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+
 mod args;
 mod client;
 mod commands;
