@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use swarmlet_daemon::Layout;
 use swarmlet_daemon::halt::{self, Halted};
 
-use crate::args::{InstallArgs, UninstallArgs};
+use crate::args::host::{InstallArgs, UninstallArgs};
 use crate::output::print;
 use files::Files;
 use place::Change;
@@ -100,7 +100,7 @@ pub(crate) async fn uninstall(args: &UninstallArgs) -> Result<()> {
     {
         bail!(
             "swarmlet was installed by a package ({}): remove the package (apt-get remove \
-             swarmlet)",
+             swarmlet, or dnf remove swarmlet)",
             unit.display()
         );
     }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use tokio::runtime::Runtime;
 
 use crate::client::Client;
-use crate::install::settings;
+use crate::host::install::settings;
 use crate::remote::{Greeting, SocketFrom, Target};
 
 /// Bytes to copy at a time.
@@ -56,6 +56,7 @@ async fn greeting(socket: &Path) -> Result<Greeting> {
     let role = Some(info.role).filter(|role| !role.is_empty());
     Ok(Greeting {
         role: role.unwrap_or(info.state),
+        version: info.program_version,
     })
 }
 
