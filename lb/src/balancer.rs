@@ -414,7 +414,7 @@ impl Balancer {
             .filter(|(_, listening)| listening.id > after)
             .map(|(address, listening)| OpenSocket {
                 id: listening.id,
-                listen: listening.port.listen(),
+                listen: listening.gate.port.listen(),
                 address,
                 socket: Arc::clone(&listening.socket),
             })

@@ -26,7 +26,6 @@
 mod epoll;
 mod mailbox;
 mod slab;
-mod tcp_info;
 mod wheel;
 
 use std::{
@@ -43,8 +42,7 @@ use std::{
 
 pub(crate) use self::epoll::Epoll;
 use self::mailbox::Mailbox;
-pub use self::tcp_info::TcpInfoReader;
-use crate::{port::Port, shared::Shared, syscall};
+use crate::{https::Gate, shared::Shared, syscall};
 
 /// Pause before a failed engine is created again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -56,7 +54,7 @@ pub(crate) struct Listening {
     /// Never reused.
     pub(crate) id: u32,
     pub(crate) socket: Arc<OwnedFd>,
-    pub(crate) port: Arc<Port>,
+    pub(crate) gate: Arc<Gate>,
 }
 
 /// The complete set of listening sockets. Immutable; engines replace it as a

@@ -30,7 +30,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::certificates::check as check_certificate;
@@ -53,6 +53,14 @@ pub(crate) struct Https {
     parting: CancellationToken,
     /// Ends the threads, which resets their connections.
     ended: CancellationToken,
+}
+
+/// Where the clients of one address arrive. It stays the same while the port changes between plain, TLS and redirect.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    /// Counts the accepted clients. A listener without TLS uses it for its endpoints, too.
+    pub(crate) port: Arc<Port>,
+    front: ArcSwapOption<Front>,
 }
 
 /// How a port treats its clients. Immutable; a new table replaces it.
@@ -126,6 +134,28 @@ impl Drop for Https {
     }
 }
 
+impl Gate {
+    pub(crate) fn new(port: Port) -> Self {
+        Self {
+            port: Arc::new(port),
+            front: ArcSwapOption::empty(),
+        }
+    }
+
+    /// `None` if the engines forward the clients themselves.
+    pub(crate) fn front(&self) -> Option<Arc<Front>> {
+        self.front.load_full()
+    }
+
+    pub(crate) fn set_front(&self, front: Option<Front>) {
+        if front.is_some() {
+            // The access log must not name the service of an earlier table.
+            self.port.clear_edge();
+        }
+        self.front.store(front.map(Arc::new));
+    }
+}
+
 impl Front {
     /// The front of the listeners of one address; `None` if they have no TLS.
     pub(crate) fn new(https: &Arc<Https>, listeners: &[(Listener, Arc<Port>)]) -> Option<Self> {
@@ -162,7 +192,7 @@ impl Front {
     }
 
     /// Takes over a client that an engine has accepted at `gate`.
-    pub(crate) fn serve(self: Arc<Self>, socket: OwnedFd, gate: Arc<Port>, permit: Permit) {
+    pub(crate) fn serve(self: Arc<Self>, socket: OwnedFd, gate: Arc<Gate>, permit: Permit) {
         match self.https.worker() {
             Some(worker) => client::spawn(&worker, self, socket, gate, permit),
             None => self.first.count_unserved(),

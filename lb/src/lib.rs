@@ -113,10 +113,12 @@ pub mod status;
 mod syscall;
 pub mod table;
 #[cfg(target_os = "linux")]
+mod tcp_info;
+#[cfg(target_os = "linux")]
 mod timeouts;
 
 #[cfg(target_os = "linux")]
-pub use self::{connection::Finding, engine::TcpInfoReader};
+pub use self::{connection::Finding, tcp_info::TcpInfoReader};
 #[cfg(target_os = "linux")]
 pub use event::Event;
 #[cfg(target_os = "linux")]

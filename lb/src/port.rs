@@ -17,7 +17,7 @@ use std::{
     },
 };
 
-use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use arc_swap::{ArcSwap, Guard};
 
 use self::endpoint::Counters;
 pub(crate) use self::endpoint::{Endpoint, Lease, find_removed};
@@ -26,7 +26,6 @@ use crate::{
     event::{Event, Hub},
     health::{Change, Ejection, Health, Outcome},
     host::{Host, REASON as HOST_LOST},
-    https::Front,
     network::Network,
     proxy,
     random::random,
@@ -47,8 +46,6 @@ pub(crate) struct Port {
     /// Separate from the choice, because it is needed before an endpoint is
     /// chosen.
     edge: ArcSwap<Edge>,
-    /// Set if the port ends TLS or redirects. Each of its listeners then has a separate `Port`.
-    front: ArcSwapOption<Front>,
     events: Hub,
     choice: Mutex<Choice>,
 }
@@ -107,7 +104,6 @@ impl Port {
             refused: AtomicU64::new(0),
             shed: AtomicU64::new(0),
             edge: ArcSwap::default(),
-            front: ArcSwapOption::empty(),
             events,
             choice: Mutex::new(Choice {
                 policy: Policy::default(),
@@ -382,16 +378,9 @@ impl Port {
         self.edge.load()
     }
 
-    pub(crate) fn front(&self) -> Option<Arc<Front>> {
-        self.front.load_full()
-    }
-
-    pub(crate) fn set_front(&self, front: Option<Front>) {
-        if front.is_some() {
-            // The access log must not name the service of an earlier table.
-            self.edge.store(Arc::default());
-        }
-        self.front.store(front.map(Arc::new));
+    /// Removes the settings of the last listener.
+    pub(crate) fn clear_edge(&self) {
+        self.edge.store(Arc::default());
     }
 
     /// Counts a connection that was reset because it held too much memory.

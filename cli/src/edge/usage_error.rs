@@ -236,7 +236,7 @@ mod tests {
         }
         check(
             "swarmlet serivce ls",
-            "error: unrecognized subcommand 'serivce'; some similar subcommands exist: 'secret', 'service' (see",
+            "error: unrecognized subcommand 'serivce'; some similar subcommands exist: 'certificate', 'secret', 'service' (see",
         );
         check(
             "swarmlet ps",

@@ -12,7 +12,7 @@ use crate::{
     balancer::Inherited,
     bind::listen,
     engine::Listening,
-    https::{Front, Https},
+    https::{Front, Gate, Https},
     port::{Endpoint, Port, find_removed},
     shared::Shared,
     status::{ListenerStatus, PortError},
@@ -34,8 +34,7 @@ pub(super) struct Published {
     listen: ListenAddress,
     /// The port's entries in the current table; none for a redirect.
     listeners: Vec<(Listener, Arc<Port>)>,
-    /// Gets the accepted clients. A listener without TLS uses it for its endpoints, too.
-    port: Arc<Port>,
+    gate: Arc<Gate>,
     shared: Arc<Shared>,
     bindings: BTreeMap<IpAddr, Binding>,
 }
@@ -45,7 +44,7 @@ impl Published {
         Self {
             listen,
             listeners: Vec::new(),
-            port: Arc::new(Port::new(listen, shared.events.clone())),
+            gate: Arc::new(Gate::new(Port::new(listen, shared.events.clone()))),
             shared,
             bindings: BTreeMap::new(),
         }
@@ -76,7 +75,7 @@ impl Published {
                 .position(|(known, _)| continues(known, listener));
             let port = match known {
                 Some(index) => before.remove(index).1,
-                None if listener.tls.is_none() => Arc::clone(&self.port),
+                None if listener.tls.is_none() => Arc::clone(&self.gate.port),
                 None => Arc::new(Port::new(listen, shared.events.clone())),
             };
             let dropped = port.update(listener, |listed| {
@@ -88,13 +87,13 @@ impl Published {
             removed.extend(dropped.into_iter().filter(|one| one.active() > 0));
             self.listeners.push((listener.clone(), port));
         }
-        self.port.set_front(Front::new(https, &self.listeners));
+        self.gate.set_front(Front::new(https, &self.listeners));
         clear(before, removed);
     }
 
     /// Removes all listeners. The port then redirects with this front, or serves no client.
     pub(super) fn vacate(&mut self, redirect: Option<Front>, removed: &mut Vec<Arc<Endpoint>>) {
-        self.port.set_front(redirect);
+        self.gate.set_front(redirect);
         clear(std::mem::take(&mut self.listeners), removed);
     }
 
@@ -103,7 +102,7 @@ impl Published {
     }
 
     pub(super) fn front(&self) -> Option<Arc<Front>> {
-        self.port.front()
+        self.gate.front()
     }
 
     pub(super) fn is_redirect(&self) -> bool {
@@ -154,7 +153,7 @@ impl Published {
     /// One entry for each listener, or one for the redirect.
     pub(super) fn status(&self) -> Vec<ListenerStatus> {
         if let Some(names) = self.front().and_then(|front| front.redirected_names()) {
-            return vec![self.status_of(&self.port, names)];
+            return vec![self.status_of(&self.gate.port, names)];
         }
         let listeners = self.listeners.iter();
         listeners
@@ -227,7 +226,7 @@ impl Published {
                 let listening = Listening {
                     id: self.shared.next_listening_id(),
                     socket: Arc::new(socket),
-                    port: Arc::clone(&self.port),
+                    gate: Arc::clone(&self.gate),
                 };
                 Binding::Bound(address, Arc::new(listening))
             }

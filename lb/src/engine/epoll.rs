@@ -173,8 +173,8 @@ impl Epoll {
     }
 
     fn begin(&mut self, arrival: Arrival) {
-        if let Some(front) = arrival.port.front() {
-            return front.serve(arrival.client, arrival.port, arrival.permit);
+        if let Some(front) = arrival.gate.front() {
+            return front.serve(arrival.client, arrival.gate, arrival.permit);
         }
         let Some(slot) = Slot::new(arrival, &self.tools) else {
             self.acceptor.resume_if_room(&self.tools);

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::{Snapshot, slab::Key};
 use crate::{
-    port::Port,
+    https::Gate,
     shared::Permit,
     socket::{ConnectError, Socket},
 };
@@ -25,7 +25,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) client: OwnedFd,
-    pub(super) port: Arc<Port>,
+    pub(super) gate: Arc<Gate>,
     pub(super) permit: Permit,
 }
 

@@ -10,6 +10,7 @@ use super::*;
 use crate::{
     bind::listen,
     port::Endpoint,
+    port::Port,
     select::EndpointKey,
     settings::Settings,
     table::{self, EndpointState, Listener, Policy},
@@ -55,7 +56,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
     let listening = Listening {
         id: 1,
         socket: Arc::new(listener.into()),
-        port: Arc::new(port),
+        gate: Arc::new(Gate::new(port)),
     };
     (Arc::new(listening), address)
 }

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    Front,
+    Front, Gate,
     handshake::{self, Protocol},
     lock, session, tunnel,
     wire::{Stream, Wire},
@@ -37,7 +37,7 @@ use crate::{
 pub(super) struct Client {
     pub(super) worker: Arc<Worker>,
     /// The port that has accepted the connection. It has the current [`Front`].
-    pub(super) gate: Arc<Port>,
+    pub(super) gate: Arc<Gate>,
     pub(super) is_tls: bool,
     /// Resets the connection because of the bytes that it holds.
     pub(super) shed: Notify,
@@ -66,12 +66,12 @@ pub(super) fn spawn(
     worker: &Arc<Worker>,
     front: Arc<Front>,
     socket: OwnedFd,
-    gate: Arc<Port>,
+    gate: Arc<Gate>,
     permit: Permit,
 ) {
     let socket = std::net::TcpStream::from(socket);
     let log = worker.shared.access.load_full();
-    let entry = log.map(|log| Entry::new(log, Arc::clone(&gate), socket.peer_addr().ok()));
+    let entry = log.map(|log| Entry::new(log, Arc::clone(&gate.port), socket.peer_addr().ok()));
     let client = Arc::new(Client {
         worker: Arc::clone(worker),
         gate,
@@ -124,7 +124,7 @@ impl Client {
         let mut port = Arc::clone(if self.is_tls {
             &front.first
         } else {
-            &self.gate
+            &self.gate.port
         });
         // Boxed, so that an idle connection does not keep the memory of its handshake.
         let admitted = Box::pin(self.admit(front, &wire, &mut port)).await;

@@ -28,7 +28,7 @@ pub(super) async fn answer(session: Arc<Session>, request: Request<Incoming>) ->
     let is_http1 = request.version() < Version::HTTP_2;
     let mut is_last = false;
     let mut reply = forward(&session, request).await.unwrap_or_else(|refusal| {
-        tracing::debug!(port = %session.client.gate.listen(), %refusal, "request failed");
+        tracing::debug!(port = %session.client.gate.port.listen(), %refusal, "request failed");
         // After a new table, only a new connection may reach the right listener.
         is_last = true;
         refusal.page().into_response().map(Either::Left)

@@ -180,7 +180,7 @@ impl Session {
         let Err(error) = ended else {
             return End::Closed;
         };
-        tracing::debug!(port = %self.client.gate.listen(), ?error, "connection failed");
+        tracing::debug!(port = %self.client.gate.port.listen(), ?error, "connection failed");
         // hyper has answered a malformed request, or the client has left without `close_notify`.
         if wire.is_half_closed() && !error.is_user() {
             End::Closed

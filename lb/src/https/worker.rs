@@ -17,7 +17,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Https, client::Client, lock, pool::Pool};
-use crate::{engine::TcpInfoReader, shared::Shared};
+use crate::{shared::Shared, tcp_info::TcpInfoReader};
 
 /// Time for reset connections to release their memory, before more are chosen.
 const SHED_PAUSE: Duration = Duration::from_millis(10);

@@ -203,10 +203,10 @@ impl Listener {
     }
 
     fn arrival(&self, client: OwnedFd, permit: Permit) -> Arrival {
-        self.listening.port.count_accepted();
+        self.listening.gate.port.count_accepted();
         Arrival {
             client,
-            port: Arc::clone(&self.listening.port),
+            gate: Arc::clone(&self.listening.gate),
             permit,
         }
     }

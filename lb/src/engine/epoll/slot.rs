@@ -98,10 +98,10 @@ impl Slot {
     /// reset.
     pub(super) fn new(arrival: Arrival, tools: &Tools) -> Option<Self> {
         let client = Socket::accepted(arrival.client);
-        let machine = machine(&arrival.port, &client, tools.now_ms);
+        let machine = machine(&arrival.gate.port, &client, tools.now_ms);
         let shared = tools.shared();
         let mut entry = shared.access.load_full().map(|log| {
-            let port = Arc::clone(&arrival.port);
+            let port = Arc::clone(&arrival.gate.port);
             Box::new(Entry::new(log, port, client.peer()))
         });
         let mut ticket = None;
@@ -113,7 +113,7 @@ impl Slot {
             match shared.sources.admit(peer.ip()) {
                 Ok(admitted) => ticket = admitted,
                 Err(TooMany) => {
-                    arrival.port.count_refused();
+                    arrival.gate.port.count_refused();
                     if let Some(entry) = &mut entry {
                         entry.note_end(End::Refused);
                     }
@@ -126,7 +126,7 @@ impl Slot {
             client: Some(client),
             endpoint: None,
             lease: None,
-            port: arrival.port,
+            port: Arc::clone(&arrival.gate.port),
             to_client: None,
             to_endpoint: None,
             tried: None,

@@ -11,13 +11,13 @@ use crate::{
         Context,
         mailbox::{Bypassed, Mailbox},
         slab::{GENERATIONS, Key},
-        tcp_info::TcpInfoReader,
         wheel::Wheel,
     },
     extension::Connecting,
     shared::Shared,
     socket::Socket,
     syscall::epoll,
+    tcp_info::TcpInfoReader,
 };
 
 /// Bytes to receive at a time while memory is scarce.
