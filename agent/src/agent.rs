@@ -191,7 +191,7 @@ impl Agent {
         config.check()?;
         let store = Store::open(&config.data_dir)?;
         let kept = load(store.clone()).await;
-        let files = open_files(&config, &identities).await?;
+        let (vault, files) = open_files(&config, &identities).await?;
         let mut ports = Ports::new(&config.node, config.local, config.task_ports, kept.ports);
         let probe = ports.for_probes();
         let probe_port = probe
@@ -218,12 +218,14 @@ impl Agent {
             kept.tasks,
             connected.clone(),
         );
-        let (tables, table) = watch::channel(kept.table.map(Arc::new));
+        let table = kept.table.and_then(|table| vault.open_table(table));
+        let (tables, table) = watch::channel(table.map(Arc::new));
         let (to_session, reports) = watch::channel(SinkReport::default());
         let router = Router {
             node: config.node.clone(),
             local: config.local,
             store: store.clone(),
+            vault,
             sink,
             worker: handle.clone(),
         };
@@ -348,14 +350,18 @@ async fn load(store: Store) -> Kept {
 }
 
 /// Opens the secrets and configs that an earlier agent has sealed.
-async fn open_files(config: &AgentConfig, identities: &IdentityStore) -> Result<Files, StoreError> {
+async fn open_files(
+    config: &AgentConfig,
+    identities: &IdentityStore,
+) -> Result<(Vault, Files), StoreError> {
     let (dir, identity) = (config.data_dir.clone(), identities.identity());
     let opened = tokio::task::spawn_blocking(move || Vault::open(&dir, &identity.key)).await;
     let failed = |error: tokio::task::JoinError| {
         StoreError::new(&config.data_dir, std::io::Error::other(error))
     };
     let (vault, contents) = opened.map_err(failed)??;
-    Ok(Files::new(vault, contents, config.scope().files))
+    let files = Files::new(vault.clone(), contents, config.scope().files);
+    Ok((vault, files))
 }
 
 /// The managers of the last session, followed by configured ones that are not among them.

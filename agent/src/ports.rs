@@ -284,6 +284,7 @@ mod tests {
                     mode,
                     proxy_protocol: None,
                     accept_proxy: Vec::new(),
+                    tls: None,
                     address: None,
                 })
                 .collect();

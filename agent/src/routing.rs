@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use swarmlet_core::endpoints::{Endpoint, EndpointState, ListenAddress, Table};
-use swarmlet_core::model::{Cidr, LbPolicy, NodeId, PortProblem, ProxyProtocol, TaskId};
+use swarmlet_core::endpoints::{Endpoint, EndpointState, Https, ListenAddress, Table};
+use swarmlet_core::model::{Cidr, LbPolicy, NodeId, PortProblem, PortTls, ProxyProtocol, TaskId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::cause::chain;
+use crate::files::Vault;
 use crate::store::Store;
 use crate::worker::{LocalEndpoints, WorkerHandle};
 
@@ -38,6 +39,8 @@ pub struct RoutedTable {
     pub version: u64,
     /// One listener per published port.
     pub listeners: Vec<RoutedListener>,
+    /// What listeners with TLS need.
+    pub https: Https,
 }
 
 /// A published port.
@@ -53,6 +56,8 @@ pub struct RoutedListener {
     pub prefer_local: bool,
     /// Clients from these networks must send a PROXY header with the original client's address.
     pub accept_proxy: Vec<Cidr>,
+    /// Present if the balancer ends TLS.
+    pub tls: Option<PortTls>,
     /// The endpoints that serve the port.
     pub endpoints: Vec<RoutedEndpoint>,
 }
@@ -113,6 +118,7 @@ pub(crate) fn route(
             policy: listener.policy,
             prefer_local: listener.prefer_local,
             accept_proxy: listener.accept_proxy.clone(),
+            tls: listener.tls.clone(),
             endpoints: listener
                 .endpoints
                 .iter()
@@ -134,6 +140,7 @@ pub(crate) fn route(
     RoutedTable {
         version: table.version.0,
         listeners,
+        https: table.https.clone(),
     }
 }
 
@@ -179,6 +186,8 @@ pub(crate) struct Router {
     /// Local address on which tasks have their ports.
     pub(crate) local: IpAddr,
     pub(crate) store: Store,
+    /// Seals the keys of certificates before a table is stored.
+    pub(crate) vault: Vault,
     pub(crate) sink: Arc<dyn TableSink>,
     pub(crate) worker: WorkerHandle,
 }
@@ -193,7 +202,13 @@ impl Router {
     ) {
         let version = tables.borrow().as_ref().map_or(0, |table| table.version.0);
         let (written, kept) = watch::channel(version);
-        let keeping = keep(self.store.clone(), tables.clone(), written, stop.clone());
+        let keeping = keep(
+            &self.store,
+            &self.vault,
+            tables.clone(),
+            written,
+            stop.clone(),
+        );
         tokio::join!(self.pass(tables, kept, reports, stop), keeping);
     }
 
@@ -305,7 +320,8 @@ impl Router {
 
 /// Writes each new table to the disk. The balancer does not wait for this, because the disk may stand still for seconds.
 async fn keep(
-    store: Store,
+    store: &Store,
+    vault: &Vault,
     mut tables: watch::Receiver<Option<Arc<Table>>>,
     written: watch::Sender<u64>,
     stop: CancellationToken,
@@ -323,7 +339,8 @@ async fn keep(
             continue;
         };
         let version = table.version.0;
-        if let Err(error) = store.save_table(table).await {
+        let saved = async { store.save_table(vault.seal_table(table)?).await };
+        if let Err(error) = saved.await {
             let reason = chain(&error);
             tracing::warn!(reason, "cannot save the endpoint table");
         }

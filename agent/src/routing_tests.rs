@@ -35,6 +35,7 @@ fn table(version: u64, endpoints: Vec<Endpoint>) -> Table {
             policy: LbPolicy::RoundRobin,
             prefer_local: false,
             accept_proxy: Vec::new(),
+            tls: None,
             endpoints,
         }],
         ..Table::default()
@@ -191,6 +192,9 @@ fn parts(
         node: NodeId::from_random(1),
         local: Ipv4Addr::LOCALHOST.into(),
         store: store.clone(),
+        vault: Vault::open(tempfile::tempdir().unwrap().path(), b"key")
+            .unwrap()
+            .0,
         sink,
         worker: handle,
     };

@@ -31,6 +31,7 @@ fn table() -> Table {
             policy: LbPolicy::RoundRobin,
             prefer_local: false,
             accept_proxy: Vec::new(),
+            tls: None,
             endpoints: vec![endpoint],
         }],
         ..Table::default()

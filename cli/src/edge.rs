@@ -137,6 +137,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             .block_on(async { commands::file::config(command, &target.connect().await?).await })?,
         Command::Volume(command) => one_thread()?
             .block_on(async { commands::volume::run(command, &target.connect().await?).await })?,
+        Command::Certificate(command) => one_thread()?.block_on(async {
+            commands::certificate::run(command, &target.connect().await?).await
+        })?,
         Command::Stack(command) => {
             return one_thread()?.block_on(commands::stack::run(command, &target));
         }

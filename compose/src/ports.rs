@@ -2,15 +2,17 @@
 
 use std::net::IpAddr;
 
-use swarmlet_core::model::{EngineNetwork, PortMode, PortSpec, Protocol, ServiceSpec};
+use swarmlet_core::model::{EngineNetwork, PortMode, PortSpec, PortTls, Protocol, ServiceSpec};
 
+use crate::definitions::Kind;
 use crate::item::Item;
+use crate::project::Project;
 use crate::service::Draft;
 
 /// The maximum number of ports in a range: each one is an entry of the specification.
 const MAX_RANGE: u16 = 1000;
 
-const KEYS: [&str; 7] = [
+const KEYS: [&str; 8] = [
     "target",
     "published",
     "protocol",
@@ -18,6 +20,7 @@ const KEYS: [&str; 7] = [
     "host_ip",
     "name",
     "app_protocol",
+    "x-tls",
 ];
 
 /// A port of the file.
@@ -32,7 +35,7 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
     let mut ports: Vec<(Port, Item<'_>)> = Vec::new();
     for item in field.items() {
         let found = if item.is_map() {
-            long(&item)
+            long(&item, draft.project)
         } else {
             item.parsed(short)
         };
@@ -105,7 +108,7 @@ fn short(text: &str) -> Result<Vec<Port>, String> {
     })
 }
 
-fn long(item: &Item<'_>) -> Option<Vec<Port>> {
+fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<Port>> {
     let (mut target, mut published) = ("", "");
     let mut template = Port {
         has_mode: false,
@@ -121,6 +124,7 @@ fn long(item: &Item<'_>) -> Option<Vec<Port>> {
                 template.has_mode = true;
             }
             "host_ip" => template.spec.address = field.parsed(address)?,
+            "x-tls" => template.spec.tls = Some(tls(&field, project)?),
             "name" | "app_protocol" => field.ignore("descriptions of ports have no effect"),
             _ => field.unknown(&KEYS),
         }
@@ -140,6 +144,33 @@ fn long(item: &Item<'_>) -> Option<Vec<Port>> {
     ports.map_err(|error| item.error(error)).ok()
 }
 
+/// Reads `x-tls`: a name, a list of names, or a mapping. Docker ignores the key, so the file stays valid there.
+fn tls(item: &Item<'_>, project: &Project<'_>) -> Option<PortTls> {
+    let names = |item: &Item<'_>| -> Option<Vec<String>> {
+        let names = item.one_or_more().into_iter();
+        names.map(|name| name.text().map(str::to_owned)).collect()
+    };
+    let mut tls = PortTls::default();
+    if !item.is_map() {
+        tls.names = names(item)?;
+        return Some(tls);
+    }
+    for field in item.entries() {
+        match field.name {
+            "names" => tls.names = names(&field)?,
+            "raw" => tls.raw = field.flag()?,
+            "cert" => {
+                let secret = project
+                    .definitions
+                    .find(Kind::Secret, field.text()?, &field)?;
+                tls.secret = Some(secret.name.clone());
+            }
+            _ => field.unknown(&["names", "cert", "raw"]),
+        }
+    }
+    Some(tls)
+}
+
 fn port(published: u16, target: u16) -> PortSpec {
     PortSpec {
         target,
@@ -148,6 +179,7 @@ fn port(published: u16, target: u16) -> PortSpec {
         mode: PortMode::Ingress,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address: None,
     }
 }

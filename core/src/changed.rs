@@ -17,6 +17,8 @@ pub enum Changed {
     File(FileId),
     /// A volume got a node, or was given up.
     Volume(String),
+    /// The certificate of a server name, its order or its failure changed.
+    Certificate(String),
     /// A service was added, changed or removed.
     Service(ServiceId),
     /// A task was added, changed or removed.

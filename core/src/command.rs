@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use crate::model::{
-    Cluster, ClusterSpec, FileId, FileKind, FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId,
-    NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState, PortProblem, Problem,
-    RestartHistory, Role, ServiceId, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp,
-    UpdateState, Version,
+    AcmeAccount, Certificate, Cluster, ClusterSpec, FileId, FileKind, FileSpec, JoinSecret, Leader,
+    ManagerInfo, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState,
+    PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec, TaskId, TaskState,
+    TaskStatus, Timestamp, UpdateState, Version,
 };
 
 /// The content of one log entry: commands that were collected for a few milliseconds, because writing one to disk
@@ -177,6 +177,17 @@ pub enum Command {
     RemoveVolume {
         /// The volume's name.
         name: String,
+    },
+
+    /// Sets the account, and ends all orders and pauses. Its version is the one that the proposer saw; zero if there
+    /// was no account.
+    SetAcmeAccount(Box<AcmeAccount>),
+    /// Replaces the record of a server name. A record without certificate, order and failure is removed.
+    PutCertificate {
+        /// The new record, with the version that the proposer saw.
+        certificate: Box<Certificate>,
+        /// The version of the account that the proposer used.
+        account: Version,
     },
 
     /// Creates a service.

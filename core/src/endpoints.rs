@@ -4,16 +4,18 @@
 //! index of the state that it was derived from.
 
 mod containers;
+mod https;
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::model::{
-    Cidr, LbPolicy, Node, NodeId, NodeState, PortMode, PortSpec, Protocol, ProxyProtocol, Service,
-    ServiceId, Task, TaskId, TaskPort, TaskState, Version,
+    Cidr, LbPolicy, Node, NodeId, NodeState, PortMode, PortSpec, PortTls, Protocol, ProxyProtocol,
+    Service, ServiceId, Task, TaskId, TaskPort, TaskState, Version,
 };
 use crate::state::State;
 
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
+pub use https::{Https, Redirect, ServerCertificate};
 
 /// The weight of every endpoint for now: all tasks of a service are equal.
 const WEIGHT: u32 = 1;
@@ -29,12 +31,13 @@ pub struct Table {
     pub relays: Vec<Relay>,
     /// The networks of containers, by identifier.
     pub networks: Vec<NetworkTable>,
+    /// What listeners with TLS need.
+    pub https: Https,
 }
 
-/// Where clients connect. Each listener of a table has a different one.
+/// Where clients connect. Only listeners with TLS can share one.
 //
-// `port` is the first field, so that listeners are sorted by port. It becomes an enumeration once a listener can
-// have all ports of an address.
+// `port` is the first field, so that listeners are sorted by port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenAddress {
     /// The port that clients use.
@@ -60,6 +63,8 @@ pub struct Listener {
     pub prefer_local: bool,
     /// Clients from these networks must send a PROXY protocol header.
     pub accept_proxy: Vec<Cidr>,
+    /// Present if the balancer ends TLS.
+    pub tls: Option<PortTls>,
     /// The tasks behind it, sorted by task.
     pub endpoints: Vec<Endpoint>,
 }
@@ -106,8 +111,10 @@ pub fn derive(state: &State) -> Table {
         .flat_map(|service| ingress(&service.spec.ports).map(|port| listener(state, service, port)))
         .collect();
     listeners.sort_by_key(|listener| listener.listen);
+    https::share_proxies(&mut listeners);
     Table {
         version: state.version(),
+        https: https::derive(state, &listeners),
         listeners,
         relays: containers::relays(state),
         networks: containers::networks(state),
@@ -162,6 +169,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
         accept_proxy: port.accept_proxy.clone(),
+        tls: port.tls.clone(),
         endpoints,
     }
 }

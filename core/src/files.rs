@@ -2,7 +2,7 @@
 
 use crate::command::Command;
 use crate::model::StoredFile;
-use crate::rules::file::{refers, user};
+use crate::rules::file::{needs, user};
 use crate::state::State;
 
 /// Removes versions that were replaced and that nothing uses any more. A version stays while a service could return to
@@ -22,7 +22,7 @@ pub fn clean_up(state: &State) -> Vec<Command> {
 fn is_previous(state: &State, file: &StoredFile) -> bool {
     let services = state.services().filter(|service| !service.removing);
     let mut previous = services.filter_map(|service| service.previous_spec.as_ref());
-    previous.any(|spec| refers(&spec.task, &file.id))
+    previous.any(|spec| needs(spec, &file.id))
 }
 
 #[cfg(test)]

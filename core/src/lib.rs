@@ -21,6 +21,7 @@
 //! - [`liveness`] decides which nodes are ready, unknown or down.
 //! - [`networks`] creates the network of services that name none.
 //! - [`files`] removes old versions of secrets and configs.
+//! - [`certificates`] decides when to order and to renew the certificates of published names.
 //! - [`rejoin`] removes the old entries of machines that joined again.
 //! - [`endpoints`] derives the routing table for published ports.
 //!
@@ -42,6 +43,7 @@ extern crate self as swarmlet_core;
 
 pub mod admission;
 pub mod apply;
+pub mod certificates;
 pub mod changed;
 pub mod check;
 pub mod clock;

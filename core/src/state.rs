@@ -10,8 +10,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use crate::model::{
-    Cluster, FileId, FileKind, Leader, Network, NetworkId, Node, NodeId, Role, Service,
-    ServiceAddress, ServiceId, StoredFile, Task, TaskId, Timestamp, Version, Volume,
+    AcmeAccount, Certificate, Cluster, FileId, FileKind, Leader, Network, NetworkId, Node, NodeId,
+    Role, Service, ServiceAddress, ServiceId, StoredFile, Task, TaskId, Timestamp, Version, Volume,
 };
 
 pub(crate) use load::{Load, host_ports};
@@ -33,6 +33,9 @@ pub struct State {
     pub(crate) files: BTreeMap<FileId, Arc<StoredFile>>,
     /// By name.
     pub(crate) volumes: BTreeMap<String, Arc<Volume>>,
+    pub(crate) acme_account: Option<Arc<AcmeAccount>>,
+    /// By name.
+    pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,
     pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
     tasks: Tasks,
 }
@@ -106,6 +109,21 @@ impl State {
         let files = files.into_iter();
         self.files = files
             .map(|file| (file.id.clone(), Arc::new(file)))
+            .collect();
+        self
+    }
+
+    /// Adds the ACME account and the certificates of a snapshot.
+    #[must_use]
+    pub fn with_certificates(
+        mut self,
+        account: Option<AcmeAccount>,
+        certificates: Vec<Certificate>,
+    ) -> Self {
+        self.acme_account = account.map(Arc::new);
+        self.certificates = certificates
+            .into_iter()
+            .map(|one| (one.name.clone(), Arc::new(one)))
             .collect();
         self
     }
@@ -201,6 +219,23 @@ impl State {
     /// All volumes whose data is on a node, ordered by name.
     pub fn volumes(&self) -> impl Iterator<Item = &Volume> {
         self.volumes.values().map(AsRef::as_ref)
+    }
+
+    /// The account for ordering certificates; `None` until one is needed or a user chooses an authority.
+    #[must_use]
+    pub fn acme_account(&self) -> Option<&AcmeAccount> {
+        self.acme_account.as_deref()
+    }
+
+    /// Finds the record of a server name whose certificate comes by ACME.
+    #[must_use]
+    pub fn certificate(&self, name: &str) -> Option<&Certificate> {
+        self.certificates.get(name).map(AsRef::as_ref)
+    }
+
+    /// All these records, ordered by name.
+    pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.certificates.values().map(AsRef::as_ref)
     }
 
     /// All services, ordered by identifier.

@@ -42,6 +42,7 @@ pub(crate) fn ingress(published: u16, target: u16) -> PortSpec {
         mode: PortMode::Ingress,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address: None,
     }
 }

@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 43] = [
+const RULES: [(&str, Callers); 46] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
@@ -43,6 +43,7 @@ const RULES: [(&str, Callers); 43] = [
     ("/swarmlet.v1.Control/CreateNetwork", Callers::Managers),
     ("/swarmlet.v1.Control/CreateService", Callers::Managers),
     ("/swarmlet.v1.Control/JoinToken", Callers::Managers),
+    ("/swarmlet.v1.Control/ListCertificates", Callers::Managers),
     ("/swarmlet.v1.Control/ListFiles", Callers::Managers),
     ("/swarmlet.v1.Control/ListNetworks", Callers::Managers),
     ("/swarmlet.v1.Control/ListNodes", Callers::Managers),
@@ -56,8 +57,10 @@ const RULES: [(&str, Callers); 43] = [
     ("/swarmlet.v1.Control/RemoveNode", Callers::Managers),
     ("/swarmlet.v1.Control/RemoveService", Callers::Managers),
     ("/swarmlet.v1.Control/RemoveVolume", Callers::Managers),
+    ("/swarmlet.v1.Control/RenewCertificate", Callers::Managers),
     ("/swarmlet.v1.Control/ResolveImage", Callers::Managers),
     ("/swarmlet.v1.Control/RollbackService", Callers::Managers),
+    ("/swarmlet.v1.Control/SetAuthority", Callers::Managers),
     ("/swarmlet.v1.Control/UpdateNode", Callers::Managers),
     ("/swarmlet.v1.Control/UpdateService", Callers::Managers),
     ("/swarmlet.v1.Control/WatchService", Callers::Managers),

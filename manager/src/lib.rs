@@ -6,6 +6,7 @@
 //! - `leader`: the control loop that turns the state into decisions, on one manager at a time
 //! - `dispatcher`: sends assignments and endpoint tables to agents and receives their reports
 //! - `ca`: admits nodes and signs their certificates
+//! - `acme`: orders the certificates of published names
 //! - `control`: the API of the command line
 //! - `logs`: collects container logs from the agents, which show `tickets`
 //! - `events`: tells what happened to the cluster
@@ -20,6 +21,7 @@
 //! makes no decisions itself: decisions are functions of `swarmlet-core`, called with the state and the time.
 
 mod access;
+mod acme;
 mod ca;
 mod consistency;
 mod control;

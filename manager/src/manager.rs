@@ -41,7 +41,7 @@ use crate::logs::{LogsService, MAX_MESSAGE_BYTES};
 use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
-use crate::{consistency, revocation, roles};
+use crate::{acme, consistency, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
 const MAX_REPORT_BYTES: usize = 16 << 20;
@@ -180,6 +180,7 @@ impl Manager {
         let stop = || inner.stop.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(consistency::run(raft.clone(), volatile.clone(), stop()));
+        tasks.spawn(acme::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(leader::run(raft.clone(), volatile, features, stop()));
         tasks.spawn(feed::run(inner.feed.clone(), raft.clone(), stop()));
         tasks.spawn(collector::run(

@@ -20,6 +20,7 @@ pub mod durable;
 pub mod expelled;
 pub mod identity;
 mod redacted;
+pub mod server_certificate;
 pub mod tls;
 pub mod token;
 pub mod transport;

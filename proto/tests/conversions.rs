@@ -46,6 +46,8 @@ const fn variants() -> usize {
             | Command::RemoveFile { .. }
             | Command::RetireFile { .. }
             | Command::RemoveVolume { .. }
+            | Command::SetAcmeAccount(_)
+            | Command::PutCertificate { .. }
             | Command::CreateService { .. }
             | Command::UpdateService { .. }
             | Command::RemoveService { .. }
@@ -66,7 +68,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    37
+    39
 }
 
 #[test]
@@ -100,14 +102,15 @@ proptest! {
         prop_assert_eq!(encode_snapshot(&read), bytes.clone());
 
         let (version, cluster, mut nodes, mut networks, stored, mut services, mut tasks) = parts;
-        let (mut files, mut volumes) = stored;
+        let (mut files, mut volumes, mut acme) = stored;
         nodes.reverse();
         networks.reverse();
         files.reverse();
         volumes.reverse();
         services.reverse();
         tasks.reverse();
-        let stored = (files, volumes);
+        acme.1.reverse();
+        let stored = (files, volumes, acme);
         let parts = (version, cluster, nodes, networks, stored, services, tasks);
         let other = arbitrary::restore(parts);
         prop_assert_eq!(encode_snapshot(&other), bytes);

@@ -1,4 +1,4 @@
-//! Seals the node's secrets and configs on its disk.
+//! Seals the node's secrets and configs on its disk, and the certificates in its routing table.
 //!
 //! ```text
 //! files       the contents, sealed with a random key
@@ -19,6 +19,7 @@ use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
+use swarmlet_core::endpoints::Table;
 use swarmlet_core::model::{Content, FileId};
 use swarmlet_proto::{durable, v1};
 use zeroize::Zeroizing;
@@ -28,6 +29,7 @@ use crate::store::StoreError;
 
 const FILES: &str = "files";
 const KEY: &str = "files.key";
+const TABLE: &str = "table";
 
 const KEY_LEN: usize = 32;
 const TAG_LEN: usize = 16;
@@ -43,6 +45,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PURPOSE: &[&[u8]] = &[b"swarmlet: secrets and configs of this node"];
 
 /// Writes the sealed file.
+#[derive(Clone)]
 pub(crate) struct Vault {
     path: PathBuf,
     key: Arc<LessSafeKey>,
@@ -92,6 +95,40 @@ impl Vault {
             .unwrap_or_else(|error| Err(io::Error::other(error)));
         result.map_err(|source| StoreError::new(&self.path, source))
     }
+
+    /// Seals the certificates of a table, which come with their keys. The rest stays readable for `doctor`.
+    pub(crate) fn seal_table(&self, mut table: Arc<Table>) -> Result<Arc<Table>, StoreError> {
+        // Most tables have none, and need not be copied.
+        if table.https.certificates.is_empty() && table.https.challenges.is_empty() {
+            return Ok(table);
+        }
+        let failed = |source| StoreError::new(&self.path.with_file_name(TABLE), source);
+        for pem in certificates(Arc::make_mut(&mut table)) {
+            *pem = seal(&self.key, TABLE, pem).map_err(failed)?;
+        }
+        Ok(table)
+    }
+
+    /// Opens what [`seal_table`](Self::seal_table) has sealed. Otherwise the whole table counts as missing: a node would
+    /// keep an incomplete one, because it accepts only newer versions from managers.
+    pub(crate) fn open_table(&self, mut table: Table) -> Option<Table> {
+        for pem in certificates(&mut table) {
+            let Some(plain) = open(&self.key, TABLE, pem) else {
+                tracing::warn!(
+                    "the saved certificates cannot be opened; a manager will send the table again"
+                );
+                return None;
+            };
+            *pem = plain.to_vec();
+        }
+        Some(table)
+    }
+}
+
+fn certificates(table: &mut Table) -> impl Iterator<Item = &mut Vec<u8>> {
+    let https = &mut table.https;
+    let all = https.certificates.iter_mut().chain(&mut https.challenges);
+    all.map(|certificate| &mut certificate.pem.0)
 }
 
 /// Makes the node's secrets and configs readable with another private key as well. Call this before that key replaces

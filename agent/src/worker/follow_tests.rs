@@ -37,6 +37,7 @@ fn checked(action: UnhealthyAction) -> Task {
             mode: PortMode::Ingress,
             proxy_protocol: None,
             accept_proxy: Vec::new(),
+            tls: None,
             address: None,
         }];
     })

@@ -174,6 +174,7 @@ fn publishing(id: u128) -> Task {
             mode: PortMode::Ingress,
             proxy_protocol: None,
             accept_proxy: Vec::new(),
+            tls: None,
             address: None,
         }];
     })

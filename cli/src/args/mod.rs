@@ -3,6 +3,7 @@
 //! Each group of commands has a file. Nothing here calls the cluster. [`crate::values`]
 //! parses the values of flags, and [`crate::commands`] implements the commands.
 
+mod certificate;
 mod check;
 mod cluster;
 mod engine;
@@ -32,6 +33,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::remote::{SocketFrom, SshHost, Target};
 
+pub(crate) use certificate::{AuthorityArgs, CertificateCommand, RenewArgs};
 pub(crate) use check::CheckFlags;
 pub(crate) use cluster::{JoinTokenArgs, RoleArg};
 pub(crate) use engine::{EngineEditFlags, EngineFlags, NewEngineFlags};
@@ -167,6 +169,9 @@ pub(crate) enum Command {
     /// Manage volumes that have data on a node
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Manage the certificates of ports that are published with tls=NAME
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
     /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),

@@ -56,7 +56,9 @@ pub(crate) struct CreateArgs {
     pub(crate) mode: ModeKind,
     /// Publish a port: PUBLISHED:TARGET, such as 8080:80, or only TARGET for a free port in
     /// 30000-32767. Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for
-    /// both forms, as in 80:80,proxy-protocol=v2: proxy-protocol=v1|v2 (send the address of the
+    /// both forms, as in 443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with
+    /// certificates from Let's Encrypt, whose terms you accept by this), cert=SECRET (your own
+    /// certificate instead), raw (TLS without HTTP), proxy-protocol=v1|v2 (send the address of the
     /// client to the task) and accept-proxy=NETWORK, repeatable (require a PROXY header from
     /// clients in this network)
     #[arg(short, long, value_name = "PORT", value_parser = port)]

@@ -7,11 +7,11 @@ use swarmlet_core::model::{ServiceId, Version};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{plan, registry_auth, warn};
+use super::{certificate, plan, registry_auth, warn};
 use crate::args::CreateArgs;
 use crate::client::{Client, call};
 use crate::output::print;
-use crate::progress::{self, Wait};
+use crate::progress::{self, Outcome, Wait};
 use crate::spec::service_spec;
 
 /// Creates a service, prints its identifier and shows the progress of its
@@ -40,7 +40,11 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
     if !args.flags.wait.detach {
         let id = ServiceId::parse(&answer.id)?;
         let since = Version(answer.version);
-        progress::follow(client, &id, since, Wait::Tasks, &args.flags.wait).await?;
+        let outcome = progress::follow(client, &id, since, Wait::Tasks, &args.flags.wait).await?;
+        if outcome == Outcome::Converged && spec.tls().next().is_some() {
+            let spec = client.service(&answer.id).await?.spec;
+            certificate::follow(&spec, &args.flags.wait, client).await?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

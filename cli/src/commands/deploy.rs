@@ -20,7 +20,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::{plan, warn};
+use super::{certificate, plan, warn};
 use crate::args::StackDeployArgs;
 use crate::client::{Client, call};
 use crate::output::print;
@@ -173,6 +173,14 @@ fn change(mut spec: ServiceSpec, images: Option<v1::ImageQuery>, old: Option<&Se
         let spec = Some((&spec).into());
         return Change::CreateService(v1::CreateServiceRequest { spec, images });
     };
+    // The port was probably added with `service update`.
+    if let (Some(tls), None) = (old.spec.tls().next(), spec.tls().next()) {
+        eprintln!(
+            "warning: this deployment ends HTTPS for {} of service {}: to keep it, add a port with x-tls to the file",
+            tls.names.join(", "),
+            spec.name
+        );
+    }
     // Earlier `service update --force` commands do not count as a change of the file.
     spec.task.force_update = old.spec.task.force_update;
     Change::UpdateService(v1::UpdateServiceRequest {
@@ -241,7 +249,7 @@ async fn follow(one: &Changed, args: &StackDeployArgs, client: &Client) -> Resul
     }
     let service = client.service(one.id.as_str()).await?;
     let ports = service.spec.ports.iter();
-    let ports = ports.filter(|port| port.mode == PortMode::Ingress);
+    let ports = ports.filter(|port| port.mode == PortMode::Ingress && port.tls.is_none());
     let (own, open): (Vec<_>, Vec<_>) = ports.partition(|port| port.address.is_some());
     for (ports, place) in [
         (open, "of every node"),
@@ -258,5 +266,6 @@ async fn follow(one: &Changed, args: &StackDeployArgs, client: &Client) -> Resul
             ))?;
         }
     }
+    certificate::follow(&service.spec, &args.wait, client).await?;
     Ok(true)
 }

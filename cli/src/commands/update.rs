@@ -9,11 +9,11 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::{plan, registry_auth, warn};
+use super::{certificate, plan, registry_auth, warn};
 use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs};
 use crate::client::{Client, call};
 use crate::output::print;
-use crate::progress::{self, Since, Wait};
+use crate::progress::{self, Outcome, Since, Wait};
 use crate::spec::edit;
 
 /// Changes a service and shows the progress while its tasks are replaced.
@@ -67,7 +67,11 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
             version: Version(answer.version),
             earlier_update: answer.earlier_update_ms.map(Timestamp),
         };
-        progress::follow(client, &id, since, Wait::Update, &args.flags.wait).await?;
+        let outcome = progress::follow(client, &id, since, Wait::Update, &args.flags.wait).await?;
+        if outcome == Outcome::Converged && edit.add.ports.iter().any(|port| port.tls.is_some()) {
+            let spec = client.service(&answer.id).await?.spec;
+            certificate::follow(&spec, &args.flags.wait, client).await?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

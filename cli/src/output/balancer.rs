@@ -41,11 +41,21 @@ pub(crate) fn balancers(generations: &[Status], now: Timestamp) -> String {
         return text;
     };
     text.push_str(&settings(current));
-    let mut rows: Vec<_> = current
+    let mut rows = Vec::new();
+    for port in current
         .listeners
-        .iter()
-        .flat_map(|listener| listener_rows(listener, &current.removed, now))
-        .collect();
+        .chunk_by(|one, other| one.listen == other.listen)
+    {
+        rows.extend(
+            port.iter()
+                .flat_map(|listener| listener_rows(listener, now)),
+        );
+        let removed = current
+            .removed
+            .iter()
+            .filter(|one| one.listen == port[0].listen);
+        rows.extend(removed.map(|one| removed_row(String::new(), one)));
+    }
     let unpublished = current.removed.iter().filter(|removed| {
         let mut listeners = current.listeners.iter();
         !listeners.any(|listener| listener.listen == removed.listen)
@@ -129,14 +139,12 @@ fn settings(status: &Status) -> String {
     )
 }
 
-fn listener_rows(
-    listener: &ListenerStatus,
-    removed: &[RemovedEndpoint],
-    now: Timestamp,
-) -> Vec<Vec<String>> {
+fn listener_rows(listener: &ListenerStatus, now: Timestamp) -> Vec<Vec<String>> {
     let mut state = match &listener.error {
         Some(reason) => format!("not bound: {reason}"),
-        None => "listening".to_owned(),
+        None if listener.redirect => "redirects to HTTPS".to_owned(),
+        None if listener.names.is_empty() => "listening".to_owned(),
+        None => format!("TLS for {}", listener.names.join(", ")),
     };
     for (count, what) in [
         (listener.unserved, "unserved"),
@@ -174,8 +182,6 @@ fn listener_rows(
             &endpoint.connect_times,
         )
     }));
-    let of_port = removed.iter().filter(|one| one.listen == listener.listen);
-    rows.extend(of_port.map(|one| removed_row(String::new(), one)));
     rows
 }
 

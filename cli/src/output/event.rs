@@ -21,7 +21,7 @@ pub(crate) fn event_line(event: &v1::Event) -> String {
             event.id.get(..SHORT).unwrap_or(&event.id),
             Some(&event.name),
         ),
-        // A volume has only a name.
+        // A volume or a certificate has only a name.
         false => (event.name.as_str(), None),
     };
     let name = name.map(|name| format!("name={name}"));

@@ -5,9 +5,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use swarmlet_core::model::{
-    ContainerSpec, FileId, FileKind, FileSpec, Service, StoredFile, Timestamp, Version,
-};
+use swarmlet_core::model::{FileId, FileKind, FileSpec, Service, StoredFile, Timestamp, Version};
 
 use super::{Row, ago, natural};
 
@@ -63,9 +61,7 @@ pub(crate) fn file_rows(
 }
 
 fn uses(service: &Service, file: &StoredFile) -> bool {
-    let containers = service.spec.task.containers.iter();
-    let mut files = containers.flat_map(ContainerSpec::files);
-    files.any(|(_, reference)| reference.id.as_ref() == Some(&file.id))
+    service.spec.files().any(|(.., id)| id == Some(&file.id))
 }
 
 /// A secret or a config. A secret comes without its content.

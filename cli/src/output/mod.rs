@@ -6,6 +6,7 @@
 
 mod ago;
 mod balancer;
+mod certificate;
 mod columns;
 mod counts;
 mod engine;
@@ -31,6 +32,7 @@ use crate::args::{Format, ListFlags};
 
 pub(crate) use ago::ago;
 pub(crate) use balancer::{balancers, balancers_json, short_time};
+pub(crate) use certificate::{CertificateRow, certificate_rows, urls};
 pub(crate) use columns::columns;
 pub(crate) use counts::Counts;
 pub(crate) use event::{event_json, event_line};

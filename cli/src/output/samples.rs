@@ -88,6 +88,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
                 mode: PortMode::Ingress,
                 proxy_protocol: None,
                 accept_proxy: Vec::new(),
+                tls: None,
                 address: None,
             }],
             ..ServiceSpec::default()

@@ -131,7 +131,15 @@ fn published(port: &PortSpec) -> String {
         Some(IpAddr::V4(address)) => address.to_string(),
         Some(IpAddr::V6(address)) => format!("[{address}]"),
     };
-    format!("{at}:{}->{}/{}", port.published, port.target, port.protocol)
+    let names = port
+        .tls
+        .as_ref()
+        .map(|tls| format!(" tls={}", tls.names.join(",")));
+    let names = names.unwrap_or_default();
+    format!(
+        "{at}:{}->{}/{}{names}",
+        port.published, port.target, port.protocol
+    )
 }
 
 /// The service's placement settings, if it has any.
@@ -308,6 +316,11 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             PortMode::Host => "host",
         };
         line(&format!(" {}", published(port)), mode);
+        if let Some(tls) = &port.tls {
+            let secret = tls.secret.as_ref().map(|name| format!("secret {name}"));
+            line("  Certificate:", secret.as_deref().unwrap_or("by ACME"));
+            line("  Forwards:", if tls.raw { "raw bytes" } else { "HTTP" });
+        }
         if let Some(version) = port.proxy_protocol {
             line("  PROXY protocol:", &version.to_string());
         }

@@ -76,7 +76,9 @@ impl Samples {
         let mut lines = Vec::new();
         for listener in &last.listeners {
             let mut earlier = first.listeners.iter();
-            let before = earlier.find(|before| before.listen == listener.listen);
+            let before = earlier.find(|before| {
+                (before.listen, &before.names) == (listener.listen, &listener.names)
+            });
             lines.extend(port(before, listener));
             for endpoint in &listener.endpoints {
                 let mut earlier = before.iter().flat_map(|before| &before.endpoints);

@@ -1,6 +1,6 @@
 //! Published ports: `80:80`, `8080:80/tcp`, `published=8080,target=80,mode=host,protocol=tcp`;
-//! both forms accept the additional options `,proxy-protocol=v2` and
-//! `,accept-proxy=10.0.0.0/8`.
+//! both forms accept the additional options `,proxy-protocol=v2`,
+//! `,accept-proxy=10.0.0.0/8` and `,tls=NAME[,NAME…][,cert=SECRET][,raw]`.
 
 use std::net::IpAddr;
 
@@ -16,12 +16,14 @@ pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
         return long(text);
     }
     let mut port = short(first)?;
-    for field in options.split(',').filter(|_| text.contains(',')) {
-        let (key, value) = key_and_value(field)?;
+    if !text.contains(',') {
+        return Ok(port);
+    }
+    for (key, value) in fields(options)? {
         if !balancer_option(&mut port, &key, value)? {
             return Err(format!(
-                "invalid field key: {key}: only proxy-protocol and accept-proxy can follow \
-                 {first}; the long form is published=…,target=…,{field}"
+                "invalid field key: {key}: only tls, cert, raw, proxy-protocol and accept-proxy can follow \
+                 {first}; the long form is published=…,target=…,{key}={value}"
             ));
         }
     }
@@ -70,6 +72,7 @@ fn short(text: &str) -> Result<PortSpec, String> {
         mode: PortMode::Ingress,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address,
     })
 }
@@ -84,17 +87,8 @@ fn address(text: &str) -> Result<IpAddr, String> {
 }
 
 fn long(text: &str) -> Result<PortSpec, String> {
-    let mut port = PortSpec {
-        target: 0,
-        published: 0,
-        protocol: Protocol::Tcp,
-        mode: PortMode::Ingress,
-        proxy_protocol: None,
-        accept_proxy: Vec::new(),
-        address: None,
-    };
-    for field in text.split(',') {
-        let (key, value) = key_and_value(field)?;
+    let mut port = PortSpec::default();
+    for (key, value) in fields(text)? {
         match key.as_str() {
             "protocol" => {
                 port.protocol = protocol(value).ok_or_else(|| {
@@ -119,7 +113,7 @@ fn long(text: &str) -> Result<PortSpec, String> {
             _ => {
                 return Err(format!(
                     "invalid field key: {key}: expected target, published, protocol, mode, \
-                     host_ip, proxy-protocol or accept-proxy"
+                     host_ip, tls, cert, raw, proxy-protocol or accept-proxy"
                 ));
             }
         }
@@ -130,11 +124,19 @@ fn long(text: &str) -> Result<PortSpec, String> {
     Ok(port)
 }
 
-fn key_and_value(field: &str) -> Result<(String, &str), String> {
-    let (key, value) = field
-        .split_once('=')
-        .ok_or_else(|| format!("invalid field: {field}: expected KEY=VALUE"))?;
-    Ok((key.trim().to_lowercase(), value))
+/// Splits options into keys and values. After `tls=NAME`, a field without a key is another name.
+fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
+    let mut fields: Vec<(String, &str)> = Vec::new();
+    for field in text.split(',') {
+        let (key, value) = match field.split_once('=') {
+            Some(pair) => pair,
+            None if field == "raw" => ("raw", "true"),
+            None if fields.last().is_some_and(|(key, _)| key == "tls") => ("tls", field),
+            None => return Err(format!("invalid field: {field}: expected KEY=VALUE")),
+        };
+        fields.push((key.trim().to_lowercase(), value));
+    }
+    Ok(fields)
 }
 
 /// Sets a balancer option of the port. Returns `false` if the key is not one.
@@ -158,6 +160,17 @@ fn balancer_option(port: &mut PortSpec, key: &str, value: &str) -> Result<bool, 
             if !port.accept_proxy.contains(&network) {
                 port.accept_proxy.push(network);
             }
+        }
+        "tls" => port
+            .tls
+            .get_or_insert_default()
+            .names
+            .push(value.trim().to_owned()),
+        "cert" => port.tls.get_or_insert_default().secret = Some(value.to_owned()),
+        "raw" => {
+            let invalid =
+                |_| format!("invalid raw value ({value}): must be either 'true' or 'false'");
+            port.tls.get_or_insert_default().raw = value.parse().map_err(invalid)?;
         }
         _ => return Ok(false),
     }
@@ -209,9 +222,28 @@ mod tests {
             mode,
             proxy_protocol: None,
             accept_proxy: Vec::new(),
+            tls: None,
             address: None,
         };
         assert_eq!(port(text), Ok(expected), "{text}");
+    }
+
+    #[test]
+    fn names_follow_tls() {
+        for text in [
+            "443:80,tls=a.example,b.example,raw,cert=own",
+            "443:80,cert=own,raw=true,tls=a.example,tls=b.example",
+            "published=443,tls=a.example, b.example,target=80,cert=own,raw",
+        ] {
+            let tls = port(text).unwrap().tls.unwrap();
+            assert_eq!(tls.names, ["a.example", "b.example"], "{text}");
+            assert_eq!(
+                (tls.raw, tls.secret.as_deref()),
+                (true, Some("own")),
+                "{text}"
+            );
+        }
+        assert!(port("443:80,tls=a.example,cert=own,b.example").is_err());
     }
 
     #[test]
@@ -325,13 +357,13 @@ mod tests {
             ),
             (
                 "80:80,mode=host",
-                "invalid field key: mode: only proxy-protocol and accept-proxy can follow 80:80; the long form is published=…,target=…,mode=host",
+                "invalid field key: mode: only tls, cert, raw, proxy-protocol and accept-proxy can follow 80:80; the long form is published=…,target=…,mode=host",
             ),
             ("80:80,", "invalid field: : expected KEY=VALUE"),
             (
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
-                 host_ip, proxy-protocol or accept-proxy",
+                 host_ip, tls, cert, raw, proxy-protocol or accept-proxy",
             ),
             ("target=80,foo", "invalid field: foo: expected KEY=VALUE"),
         ] {

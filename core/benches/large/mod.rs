@@ -59,6 +59,7 @@ impl World {
                 mode: PortMode::Ingress,
                 proxy_protocol: None,
                 accept_proxy: Vec::new(),
+                tls: None,
                 address: None,
             }];
             Command::CreateService {

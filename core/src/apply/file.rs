@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Change, Outcome, Rejection};
 use crate::changed::Changed;
 use crate::model::{ContainerSpec, FileId, FileKind, FileSpec, ServiceSpec, StoredFile};
-use crate::rules::file::{MAX_TOTAL_BYTES, refers, user};
+use crate::rules::file::{MAX_TOTAL_BYTES, is_certificate, needs, user};
 use crate::state::State;
 
 /// Creates a version. If its content is the current one, only the labels change, which replaces no task.
@@ -73,6 +73,13 @@ pub(super) fn remove(state: &mut State, id: &FileId) -> Outcome {
         .file(id)
         .ok_or_else(|| Rejection::FileNotFound(id.clone()))?;
     if let Some(service) = user(state, id) {
+        let found = state.service_named(service);
+        if found.is_some_and(|found| is_certificate(&found.spec, id)) {
+            return Err(Rejection::CertificateInUse {
+                name: file.spec.name.clone(),
+                service: service.to_owned(),
+            });
+        }
         return Err(Rejection::FileInUse {
             kind: file.kind,
             name: file.spec.name.clone(),
@@ -89,7 +96,7 @@ pub(super) fn retire(state: &mut State, change: Change, id: &FileId) -> Outcome 
         .ok_or_else(|| Rejection::FileNotFound(id.clone()))?;
     let is_used = state
         .services()
-        .any(|service| !service.removing && refers(&service.spec.task, id));
+        .any(|service| !service.removing && needs(&service.spec, id));
     if file.replaced || is_used {
         return Ok(Vec::new());
     }
@@ -108,24 +115,32 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Rejec
         let containers = spec.task.containers.iter_mut();
         for (kind, file) in containers.flat_map(ContainerSpec::files_mut) {
             if file.id.is_none() {
-                let current = state.file_named(kind, &file.name);
-                let missing = || Rejection::NoFile {
-                    kind,
-                    name: file.name.clone(),
-                };
-                file.id = Some(current.ok_or_else(missing)?.id.clone());
+                file.id = Some(current(state, kind, &file.name)?);
             }
+        }
+    }
+    for tls in spec.ports.iter_mut().filter_map(|port| port.tls.as_mut()) {
+        if let (Some(name), None) = (&tls.secret, &tls.secret_id) {
+            tls.secret_id = Some(current(state, FileKind::Secret, name)?);
         }
     }
     check(state, spec)
 }
 
+fn current(state: &State, kind: FileKind, name: &str) -> Result<FileId, Rejection> {
+    let missing = || Rejection::NoFile {
+        kind,
+        name: name.to_owned(),
+    };
+    Ok(state.file_named(kind, name).ok_or_else(missing)?.id.clone())
+}
+
 /// Refuses a specification that refers to a version which does not exist.
 pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Rejection> {
-    for (kind, file) in spec.task.containers.iter().flat_map(ContainerSpec::files) {
-        let found = file.id.as_ref().and_then(|id| state.file(id));
-        if !found.is_some_and(|found| found.kind == kind && found.spec.name == file.name) {
-            let name = file.name.clone();
+    for (kind, name, id) in spec.files() {
+        let found = id.and_then(|id| state.file(id));
+        if !found.is_some_and(|found| found.kind == kind && found.spec.name == name) {
+            let name = name.to_owned();
             return Err(Rejection::FileRemoved { kind, name });
         }
     }

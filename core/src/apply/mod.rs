@@ -11,6 +11,7 @@
 //! A command that changes nothing succeeds without a changed object and a new version, so that repeated reports cost
 //! nothing.
 
+mod certificate;
 mod cluster;
 mod failure;
 mod file;
@@ -108,6 +109,12 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::RemoveFile { id } => file::remove(state, id),
         Command::RetireFile { id } => file::retire(state, change, id),
         Command::RemoveVolume { name } => volume::remove(state, name),
+
+        Command::SetAcmeAccount(account) => certificate::set_account(state, change, account),
+        Command::PutCertificate {
+            certificate,
+            account,
+        } => certificate::put(state, change, certificate, *account),
 
         Command::CreateService { id, spec } => service::create(state, change, id, spec),
         Command::UpdateService { id, expected, spec } => {

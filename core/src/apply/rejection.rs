@@ -161,6 +161,39 @@ pub enum Rejection {
         /// The other service's identifier.
         service: ServiceId,
     },
+    /// Another service has the same server name on the same port.
+    #[error(
+        "{name} on port {port} is already published by service {service}: choose another name, or remove it there"
+    )]
+    ServerNameInUse {
+        /// The port.
+        port: u16,
+        /// The server name.
+        name: String,
+        /// The other service's name.
+        service: String,
+    },
+    /// Another service takes the certificate of a server name from another source.
+    #[error(
+        "service {service} publishes {name} with another certificate: give both the same cert=SECRET, or none"
+    )]
+    OtherCertificate {
+        /// The server name.
+        name: String,
+        /// The other service's name.
+        service: String,
+    },
+    /// A secret is the certificate of a published port.
+    #[error(
+        "secret {name} is the certificate of a port of service {service}: remove the service, or publish the port \
+         with another certificate"
+    )]
+    CertificateInUse {
+        /// The secret's name.
+        name: String,
+        /// The service's name.
+        service: String,
+    },
     /// All ports for automatic assignment are in use.
     #[error("no free port in 30000-32767: specify a published port")]
     NoFreePort,
@@ -317,6 +350,9 @@ impl Rejection {
             Self::NoCluster
             | Self::LastManager
             | Self::PortInUse { .. }
+            | Self::ServerNameInUse { .. }
+            | Self::OtherCertificate { .. }
+            | Self::CertificateInUse { .. }
             | Self::NoFreePort
             | Self::NetworkInUse { .. }
             | Self::NetworkNotLeft { .. }

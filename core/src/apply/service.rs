@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection, file, network};
 use crate::changed::Changed;
-use crate::model::{PortMode, PortSpec, Protocol, Service, ServiceId, ServiceSpec};
+use crate::model::{Conflict, PortMode, PortSpec, Protocol, Service, ServiceId, ServiceSpec};
 use crate::state::State;
 
 /// Docker's range for published ports that are assigned automatically.
@@ -90,28 +90,41 @@ pub(super) fn check_ports(
     id: &ServiceId,
     ports: &[PortSpec],
 ) -> Result<(), Rejection> {
-    let others = || {
-        state
-            .services()
-            .filter(|other| other.id != *id && !other.removing)
-    };
-    for port in ports.iter().filter(|port| port.published != 0) {
-        let owner = others().find(|other| {
-            other.spec.ports.iter().any(|theirs| {
-                theirs.published == port.published
-                    && theirs.protocol == port.protocol
-                    && (theirs.mode == PortMode::Ingress || port.mode == PortMode::Ingress)
-            })
-        });
-        if let Some(owner) = owner {
-            return Err(Rejection::PortInUse {
-                port: port.published,
-                name: owner.spec.name.clone(),
-                service: owner.id.clone(),
-            });
+    let others = state
+        .services()
+        .filter(|other| other.id != *id && !other.removing);
+    let others: Vec<_> = others.collect();
+    for port in ports {
+        for other in &others {
+            let theirs = other.spec.ports.iter();
+            let mut theirs =
+                theirs.filter(|theirs| [theirs.mode, port.mode].contains(&PortMode::Ingress));
+            if let Some(conflict) = theirs.find_map(|theirs| port.conflict(theirs)) {
+                return Err(taken(conflict, port.published, other));
+            }
         }
     }
     Ok(())
+}
+
+fn taken(conflict: Conflict<'_>, port: u16, owner: &Service) -> Rejection {
+    let service = owner.spec.name.clone();
+    match conflict {
+        Conflict::Number => Rejection::PortInUse {
+            port,
+            name: service,
+            service: owner.id.clone(),
+        },
+        Conflict::Name(name) => Rejection::ServerNameInUse {
+            port,
+            name: name.to_owned(),
+            service,
+        },
+        Conflict::Certificate(name) => Rejection::OtherCertificate {
+            name: name.to_owned(),
+            service,
+        },
+    }
 }
 
 /// Assigns numbers to ingress ports that are zero. A port keeps the number that the service used for the same

@@ -6,6 +6,7 @@
 //! The names of kinds, actions and details are those of `docker events`, where it has them. An event is not part of the
 //! state, so that releases may improve events without a new schema.
 
+mod certificate;
 mod history;
 mod node;
 mod objects;
@@ -33,7 +34,7 @@ pub struct Event {
     pub kind: Kind,
     /// What happened to it.
     pub action: Action,
-    /// The object's identifier; the name of a volume.
+    /// The object's identifier; the name of a volume or a certificate.
     pub id: String,
     /// The object's name, as tables show it.
     pub name: String,
@@ -64,11 +65,13 @@ pub enum Kind {
     Config,
     /// A volume with data on a node.
     Volume,
+    /// The certificate of a published name.
+    Certificate,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Node,
         Self::Service,
         Self::Task,
@@ -76,6 +79,7 @@ impl Kind {
         Self::Secret,
         Self::Config,
         Self::Volume,
+        Self::Certificate,
     ];
 }
 
@@ -89,6 +93,7 @@ impl fmt::Display for Kind {
             Self::Secret => "secret",
             Self::Config => "config",
             Self::Volume => "volume",
+            Self::Certificate => "certificate",
         })
     }
 }
@@ -102,7 +107,7 @@ pub enum Action {
     Update,
     /// It was removed.
     Remove,
-    /// No node can run the task yet, or the task waits for other services.
+    /// No node can run the task yet, or the task waits for other services. A certificate waits for the next attempt.
     Wait,
     /// The task got a node.
     Assign,

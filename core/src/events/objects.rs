@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::changed::Changed;
-use crate::model::{Leader, Network, Node, Service, StoredFile, Task, Volume};
+use crate::model::{Certificate, Leader, Network, Node, Service, StoredFile, Task, Volume};
 use crate::state::State;
 
 /// An object as it is in one state. It shares its memory with that state.
@@ -14,6 +14,7 @@ pub(super) enum Object {
     Network(Arc<Network>),
     File(Arc<StoredFile>),
     Volume(Arc<Volume>),
+    Certificate(Arc<Certificate>),
     Service(Arc<Service>),
     Task(Arc<Task>),
 }
@@ -28,6 +29,7 @@ impl Object {
             Changed::Network(id) => Self::Network(state.networks.get(id)?.clone()),
             Changed::File(id) => Self::File(state.files.get(id)?.clone()),
             Changed::Volume(name) => Self::Volume(state.volumes.get(name)?.clone()),
+            Changed::Certificate(name) => Self::Certificate(state.certificates.get(name)?.clone()),
             Changed::Service(id) => Self::Service(state.services.get(id)?.clone()),
             Changed::Task(id) => Self::Task(state.shared_task(id)?.clone()),
         })

@@ -5,11 +5,11 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use super::objects::Object;
-use super::{Action, Draft, Event, Kind, node, service, task};
+use super::{Action, Draft, Event, Kind, certificate, node, service, task};
 use crate::apply::Outcome;
 use crate::changed::Changed;
 use crate::command::Proposal;
-use crate::model::{FileKind, NodeId, ServiceId};
+use crate::model::{Certificate, FileKind, NodeId, ServiceId};
 use crate::state::State;
 
 /// Compares the objects that each log entry changes with what they were before.
@@ -140,6 +140,7 @@ fn subject(object: &Object, hosts: &Hosts<'_>) -> Subject {
             details: vec![("node", volume.hostname.clone())],
             ..subject(Kind::Volume, &volume.name, &volume.name)
         },
+        Object::Certificate(record) => subject(Kind::Certificate, &record.name, &record.name),
         Object::Service(service) => subject(Kind::Service, &service.id, &service.spec.name),
         Object::Task(task) => {
             let hostname = task.node.as_ref().and_then(|id| hosts.name(id));
@@ -193,6 +194,15 @@ fn drafts(before: Option<&Object>, after: Option<&Object>, cause: &str) -> Vec<D
         (None, Some(Object::Task(task))) => vec![task::created(task, cause)],
         (Some(Object::Task(before)), Some(Object::Task(after))) => {
             task::changed(before, after, cause).into_iter().collect()
+        }
+        (None, Some(Object::Certificate(after))) => {
+            certificate::changed(&Certificate::default(), after)
+        }
+        (Some(Object::Certificate(before)), Some(Object::Certificate(after))) => {
+            certificate::changed(before, after)
+        }
+        (Some(Object::Certificate(before)), None) => {
+            certificate::changed(before, &Certificate::default())
         }
         (None, Some(Object::Network(network))) => {
             vec![Draft::new(Action::Create).with("subnet", &network.subnet)]

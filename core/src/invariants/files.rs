@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::{Violation, ensure};
-use crate::model::ContainerSpec;
 use crate::state::State;
 
 pub(super) fn files(state: &State) -> Result<(), Violation> {
@@ -15,15 +14,11 @@ pub(super) fn files(state: &State) -> Result<(), Violation> {
         })?;
     }
     for service in state.services().filter(|service| !service.removing) {
-        let containers = service.spec.task.containers.iter();
-        for (kind, file) in containers.flat_map(ContainerSpec::files) {
-            let exists = file.id.as_ref().is_some_and(|id| state.file(id).is_some());
+        for (kind, name, id) in service.spec.files() {
+            let exists = id.is_some_and(|id| state.file(id).is_some());
             ensure(exists, || {
                 let service = &service.spec.name;
-                format!(
-                    "service {service} uses {kind} {}, which does not exist",
-                    file.name
-                )
+                format!("service {service} uses {kind} {name}, which does not exist")
             })?;
         }
     }

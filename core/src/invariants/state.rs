@@ -75,7 +75,7 @@ pub(super) fn networks(state: &State) -> Result<(), Violation> {
 
 pub(super) fn services(state: &State) -> Result<(), Violation> {
     let mut names = BTreeSet::new();
-    let mut ports = BTreeMap::new();
+    let mut ports = Vec::new();
     let is_kept = |service: &&Service| !service.removing;
     for service in state.services().filter(is_kept) {
         let name = &service.spec.name;
@@ -90,7 +90,10 @@ pub(super) fn services(state: &State) -> Result<(), Violation> {
             ensure(port.published != 0, || {
                 format!("service {name} has an ingress port without a number")
             })?;
-            let other = ports.insert((port.published, port.protocol), name);
+            let other = ports
+                .iter()
+                .find_map(|&(known, name)| port.conflict(known).and(Some(name)));
+            ports.push((port, name));
             ensure(other.is_none(), || {
                 format!("services {other:?} and {name} publish {}", port.published)
             })?;

@@ -4,6 +4,7 @@
 //! Compose files are therefore translations into this model and need no model of their own. `Serialize` uses
 //! Docker's names (`PascalCase`) for `inspect` and `--format json`.
 
+mod certificate;
 mod check;
 mod cidr;
 mod cluster;
@@ -37,10 +38,14 @@ mod task;
 mod template;
 mod text;
 mod time;
+mod tls;
 mod update;
 mod validate;
 mod volume;
 
+pub use certificate::{
+    AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
+};
 pub use check::{Check, CheckTiming, InvalidProbe, Probe, UnhealthyAction};
 pub use cidr::{Cidr, InvalidCidr};
 pub use cluster::{Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
@@ -75,6 +80,7 @@ pub use own_ports::{OwnPorts, PublishedPort};
 pub use placement::{
     Constraint, ConstraintOp, InvalidConstraint, InvalidPreference, Placement, Preference, Strategy,
 };
+pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortSpec, Protocol, ProxyProtocol};
 pub use problem::{Closed, DiskUser, NodeProblem, Place, Problem, ProblemKind};
 pub use resources::{ResourceRequirements, Resources};
@@ -86,6 +92,7 @@ pub use task::{ContainerStatus, Draining, RestartHistory, Task, TaskPort, TaskSt
 pub use template::{InvalidTemplate, Part, Placeholder, template};
 pub use text::cut;
 pub use time::{Timestamp, Version};
+pub use tls::PortTls;
 pub use update::{
     Bounds, FailureAction, FailureRatio, InvalidRatio, UpdateConfig, UpdateOrder, UpdateState,
     UpdateStatus,

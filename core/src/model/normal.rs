@@ -16,6 +16,9 @@ impl ServiceSpec {
     pub fn normalize(&mut self) {
         for port in &mut self.ports {
             sort_by_text(&mut port.accept_proxy);
+            if let Some(tls) = &mut port.tls {
+                tls.normalize();
+            }
         }
         if self.mode.is_job() {
             // This default depends on the mode. It is stored, because a node that is cut off from the managers has

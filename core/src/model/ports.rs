@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde::Serialize;
 
 use super::cidr::Cidr;
+use super::tls::PortTls;
 
 /// Transport protocol of a port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -59,7 +60,7 @@ impl fmt::Display for ProxyProtocol {
 }
 
 /// A port that a service publishes.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PortSpec {
     /// The port inside the container.
@@ -87,4 +88,36 @@ pub struct PortSpec {
     /// for all clients.
     #[serde(rename = "HostIP", skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
+    /// Present if the balancer ends TLS.
+    #[serde(rename = "TLS", skip_serializing_if = "Option::is_none")]
+    pub tls: Option<PortTls>,
+}
+
+/// Why two ports cannot both be published on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conflict<'a> {
+    /// They have the same number, and no server name tells them apart.
+    Number,
+    /// They have the same number and this server name.
+    Name(&'a str),
+    /// They take the certificate of this server name from different sources. A balancer has one for each name.
+    Certificate(&'a str),
+}
+
+impl PortSpec {
+    pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
+        let same_number = self.published != 0
+            && (self.published, self.protocol) == (other.published, other.protocol);
+        let Some((own, theirs)) = self.tls.as_ref().zip(other.tls.as_ref()) else {
+            return same_number.then_some(Conflict::Number);
+        };
+        if same_number && self.address != other.address {
+            return Some(Conflict::Number);
+        }
+        let name = own.shared_name(theirs)?;
+        if same_number {
+            return Some(Conflict::Name(name));
+        }
+        (own.secret != theirs.secret).then_some(Conflict::Certificate(name))
+    }
 }

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::container::TaskSpec;
+use super::container::{ContainerSpec, TaskSpec};
 use super::dependency::Dependency;
-use super::id::ServiceId;
+use super::file::FileKind;
+use super::id::{FileId, ServiceId};
 use super::mode::ServiceMode;
 use super::network::{EndpointMode, ServiceAddress};
 use super::ports::PortSpec;
 use super::settings::settings;
 use super::shared::Shared;
 use super::time::{Timestamp, Version, nanoseconds};
+use super::tls::PortTls;
 use super::update::{UpdateConfig, UpdateState, UpdateStatus};
 
 /// A service as it is stored in the replicated state.
@@ -127,6 +129,26 @@ impl ServiceSpec {
     /// Drain timeout of a service that specifies none. It is long enough for requests in progress. A longer one
     /// would let idle keep-alive connections delay every scale-down for minutes.
     pub const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+    /// The TLS settings of all ports that have some.
+    pub fn tls(&self) -> impl Iterator<Item = &PortTls> {
+        self.ports.iter().filter_map(|port| port.tls.as_ref())
+    }
+
+    /// The secrets and configs of containers and ports, each with its name and its version.
+    pub fn files(&self) -> impl Iterator<Item = (FileKind, &str, Option<&FileId>)> {
+        let mounted = self.task.containers.iter().flat_map(ContainerSpec::files);
+        let certificates = self.tls().filter_map(|tls| {
+            Some((
+                FileKind::Secret,
+                tls.secret.as_deref()?,
+                tls.secret_id.as_ref(),
+            ))
+        });
+        mounted
+            .map(|(kind, file)| (kind, file.name.as_str(), file.id.as_ref()))
+            .chain(certificates)
+    }
 
     /// The same specification with all defaults filled in. Specifications that are equal in this form ask for the
     /// same.

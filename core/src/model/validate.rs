@@ -14,7 +14,7 @@ use super::mode::ServiceMode;
 use super::mount::{Mount, MountKind};
 use super::network::{Attachment, NetworkSpec};
 use super::placement::Placement;
-use super::ports::{PortMode, PortSpec, Protocol};
+use super::ports::{Conflict, PortMode, PortSpec, Protocol};
 use super::service::{LbPolicy, ServiceSpec};
 use super::update::{FailureAction, UpdateConfig};
 
@@ -363,8 +363,7 @@ fn name(name: &str) -> Result<(), InvalidSpec> {
 }
 
 fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
-    let mut published = BTreeSet::new();
-    for port in ports {
+    for (position, port) in ports.iter().enumerate() {
         if port.target == 0 {
             return invalid("invalid target port 0: expected 1 to 65535".to_owned());
         }
@@ -397,14 +396,32 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
                 port.published, port.target
             ));
         }
-        if port.published != 0 && !published.insert((port.published, port.protocol)) {
-            return invalid(format!(
-                "port {}/{} is published twice",
-                port.published, port.protocol
-            ));
+        if let Some(tls) = &port.tls {
+            if port.mode == PortMode::Host {
+                return invalid(format!(
+                    "port {}:{} cannot use TLS with mode=host, which bypasses the balancer: use mode=ingress",
+                    port.published, port.target
+                ));
+            }
+            tls.validate()?;
         }
+        no_conflict(port, &ports[..position])?;
     }
     Ok(())
+}
+
+fn no_conflict(port: &PortSpec, others: &[PortSpec]) -> Result<(), InvalidSpec> {
+    let (number, protocol) = (port.published, port.protocol);
+    match others.iter().find_map(|other| port.conflict(other)) {
+        None => Ok(()),
+        Some(Conflict::Number) => invalid(format!("port {number}/{protocol} is published twice")),
+        Some(Conflict::Name(name)) => {
+            invalid(format!("{name} is published twice on port {number}"))
+        }
+        Some(Conflict::Certificate(name)) => invalid(format!(
+            "{name} has two different certificates: give all its ports the same cert=SECRET, or none"
+        )),
+    }
 }
 
 fn mode(mode: ServiceMode, task: &TaskSpec) -> Result<(), InvalidSpec> {

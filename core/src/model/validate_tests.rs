@@ -28,6 +28,7 @@ fn port(published: u16, target: u16, protocol: Protocol, mode: PortMode) -> Port
         mode,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address: None,
     }
 }

@@ -1,6 +1,6 @@
 //! Finds out who uses a secret or a config.
 
-use crate::model::{ContainerSpec, FileId, ServiceId, TaskSpec};
+use crate::model::{ContainerSpec, FileId, ServiceId, ServiceSpec, TaskSpec};
 use crate::state::State;
 
 /// The limit for the contents of all secrets and configs together. Each manager has them in memory, writes them to each
@@ -15,14 +15,23 @@ pub(crate) fn user<'a>(state: &'a State, id: &FileId) -> Option<&'a str> {
     let mut tasks = state
         .tasks()
         .filter(|task| refers(&task.spec, id) && task.needs_files() && is_kept(&task.service));
-    let service = services.find(|service| refers(&service.spec.task, id));
+    let service = services.find(|service| needs(&service.spec, id));
     service
         .map(|service| service.spec.name.as_str())
         .or_else(|| tasks.next().map(|task| task.service_name.as_str()))
 }
 
-/// Whether a specification refers to a version.
-pub(crate) fn refers(spec: &TaskSpec, id: &FileId) -> bool {
+/// Whether the containers or the ports of a service use a version.
+pub(crate) fn needs(spec: &ServiceSpec, id: &FileId) -> bool {
+    refers(&spec.task, id) || is_certificate(spec, id)
+}
+
+/// Whether a version is the certificate of a port.
+pub(crate) fn is_certificate(spec: &ServiceSpec, id: &FileId) -> bool {
+    spec.tls().any(|tls| tls.secret_id.as_ref() == Some(id))
+}
+
+fn refers(spec: &TaskSpec, id: &FileId) -> bool {
     let mut files = spec.containers.iter().flat_map(ContainerSpec::files);
     files.any(|(_, file)| file.id.as_ref() == Some(id))
 }

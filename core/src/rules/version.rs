@@ -152,6 +152,7 @@ impl PortSpec {
             mode,
             proxy_protocol,
             accept_proxy: _,
+            tls: _,
             address,
         } = self;
         let is_balanced = *mode == PortMode::Ingress;

@@ -106,6 +106,7 @@ fn a_host_port_is_taken_once_per_node() {
         mode: PortMode::Host,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address: None,
     }];
     world.create(1, dns);

@@ -213,6 +213,7 @@ fn port(text: &str, mode: PortMode) -> PortSpec {
         mode,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address: None,
     }
 }

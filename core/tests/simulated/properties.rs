@@ -153,6 +153,7 @@ fn spec(number: u8, mode: ServiceMode) -> ServiceSpec {
         mode,
         proxy_protocol: None,
         accept_proxy: Vec::new(),
+        tls: None,
         address: None,
     };
     let mut spec = objects::spec(&format!("s{number}"));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use swarmlet_agent::{RoutedTable, SinkReport};
-use swarmlet_core::endpoints::ListenAddress;
+use swarmlet_core::endpoints::{ListenAddress, Redirect, ServerCertificate};
 use swarmlet_core::model::{Cidr, PortProblem, Protocol, ProxyProtocol, TaskId};
 use swarmlet_lb::proxy;
 use swarmlet_lb::status::Summary;
@@ -53,9 +53,13 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
                     },
                 })
                 .collect(),
-            tls: None,
+            tls: listener.tls.as_ref().map(|tls| table::Tls {
+                names: tls.names.clone(),
+                raw: tls.raw,
+            }),
         })
         .collect();
+    let https = &table.https;
     Table {
         version: table.version,
         listeners,
@@ -63,7 +67,9 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
             .into_iter()
             .map(|(id, probe)| Host { id, probe })
             .collect(),
-        ..Table::default()
+        certificates: https.certificates.iter().map(certificate).collect(),
+        challenges: https.challenges.iter().map(certificate).collect(),
+        redirects: https.redirect.iter().map(redirect).collect(),
     }
 }
 
@@ -83,6 +89,21 @@ pub(super) fn published(table: &RoutedTable) -> Vec<Published> {
         })
         .collect();
     published.into_iter().collect()
+}
+
+fn certificate(certificate: &ServerCertificate) -> table::Certificate {
+    table::Certificate {
+        names: certificate.names.clone(),
+        // Only comments between the blocks of PEM can have other characters than ASCII.
+        pem: String::from_utf8_lossy(&certificate.pem.0).into_owned(),
+    }
+}
+
+fn redirect(redirect: &Redirect) -> table::Redirect {
+    table::Redirect {
+        listen: listen_address(redirect.listen),
+        to: listen_address(redirect.to),
+    }
 }
 
 fn listen_address(listen: ListenAddress) -> table::ListenAddress {

@@ -5,6 +5,7 @@
 //! is repeated if the service is changed at the same moment. [`images`] resolves tags to digests, [`nodes`] holds the
 //! rules for nodes, and [`resolve`] finds objects by the identifier or name that a user typed.
 
+mod certificates;
 mod files;
 mod images;
 mod networks;
@@ -117,7 +118,7 @@ impl ControlService {
         Ok(Images::resolve(&self.resolve_image, query, &spec, replaced).await)
     }
 
-    /// The specification of a new service, with warnings about its images and volumes.
+    /// The specification of a new service, with warnings about its images, volumes and certificates.
     async fn new_service(
         &self,
         state: &State,
@@ -132,6 +133,7 @@ impl ControlService {
         images.set(&mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
+        warnings.extend(certificates::warning(state, &spec));
         Ok((spec, warnings))
     }
 
@@ -223,6 +225,7 @@ impl Control for ControlService {
     ) -> Answer<v1::CreateServiceResponse> {
         let state = self.current().await?;
         let (spec, warnings) = self.new_service(&state, request.into_inner()).await?;
+        certificates::check_secrets(&state, &spec.name, spec.tls(), self.raft.now())?;
         let id = ServiceId::from_random(random::bits().map_err(status::of_randomness)?);
         let command = Command::CreateService {
             id: id.clone(),
@@ -250,10 +253,12 @@ impl Control for ControlService {
         };
         let make = |state: &State| {
             let (service, spec) = self.changed_service(state, &request, &images)?;
+            certificates::check_secrets(state, &spec.name, spec.tls(), self.raft.now())?;
             let earlier = service.update_status.as_ref();
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),
+                certificates::warning(state, &spec),
             );
             // Nothing is written for an equal specification, because most deployments of a stack change few services.
             // It does continue a paused update.
@@ -268,13 +273,14 @@ impl Control for ControlService {
             };
             Ok((Some(command), told))
         };
-        let (effect, (id, earlier_update_ms)) = self.change(request.expected, make).await?;
+        let (effect, (id, earlier_update_ms, warning)) =
+            self.change(request.expected, make).await?;
         Ok(Response::new(v1::UpdateServiceResponse {
             version: effect.version.0,
             id,
             changed: effect.changed,
             earlier_update_ms,
-            warnings: images.warnings,
+            warnings: images.warnings.into_iter().chain(warning).collect(),
         }))
     }
 
@@ -454,6 +460,32 @@ impl Control for ControlService {
             version,
             hostname,
         }))
+    }
+
+    async fn list_certificates(
+        &self,
+        request: Request<v1::ListCertificatesRequest>,
+    ) -> Answer<v1::ListCertificatesResponse> {
+        let state = self.readable(&request).await?;
+        Ok(Response::new(certificates::list(&state, self.raft.now())))
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Answer<v1::RenewCertificateResponse> {
+        let name = &request.get_ref().name;
+        let make = |state: &State| Ok((certificates::renewal(state, name, self.raft.now())?, ()));
+        self.change(0, make).await?;
+        Ok(Response::new(v1::RenewCertificateResponse {}))
+    }
+
+    async fn set_authority(
+        &self,
+        request: Request<v1::SetAuthorityRequest>,
+    ) -> Answer<v1::SetAuthorityResponse> {
+        self.choose_authority(request.into_inner()).await?;
+        Ok(Response::new(v1::SetAuthorityResponse {}))
     }
 
     async fn list_tasks(

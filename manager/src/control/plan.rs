@@ -11,7 +11,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
-use super::{ControlService, expected, files, networks, nodes, required, resolve};
+use super::{ControlService, certificates, expected, files, networks, nodes, required, resolve};
 use crate::{random, status};
 
 /// Maximum number of changes in one plan. `scale` sends one change per service, and every change is applied.
@@ -33,9 +33,19 @@ pub(super) async fn changes(
         )));
     }
     let (mut changes, mut warnings) = (Vec::new(), Vec::new());
+    // A plan does not contain the contents of its new files, so the client checks these certificates.
+    let mut new_files = Vec::new();
     for change in request.changes {
         let change = required(change.change, "change")?;
-        changes.push(one(state, control, change, &mut warnings).await?);
+        if let Request::CreateFile(file) = &change {
+            new_files.push(file.spec.as_ref().map(|spec| spec.name.clone()));
+        }
+        let change = one(state, control, change, &mut warnings).await?;
+        if let Change::CreateService(spec) | Change::UpdateService { spec, .. } = &change {
+            let stored = spec.tls().filter(|tls| !new_files.contains(&tls.secret));
+            certificates::check_secrets(state, &spec.name, stored, control.raft.now())?;
+        }
+        changes.push(change);
     }
     Ok((changes, warnings))
 }

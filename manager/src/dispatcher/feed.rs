@@ -130,8 +130,10 @@ fn is_same(one: &Table, other: &Table) -> bool {
         listeners,
         relays,
         networks,
+        https,
     } = one;
-    (listeners, relays, networks) == (&other.listeners, &other.relays, &other.networks)
+    (listeners, relays) == (&other.listeners, &other.relays)
+        && (networks, https) == (&other.networks, &other.https)
 }
 
 fn replace<T: PartialEq>(told: &mut Arc<T>, now: T) -> bool {

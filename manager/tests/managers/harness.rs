@@ -418,6 +418,7 @@ pub(crate) fn service(name: &str, replicas: u32, port: u16) -> ServiceSpec {
             mode: PortMode::Ingress,
             proxy_protocol: None,
             accept_proxy: Vec::new(),
+            tls: None,
             address: None,
         }],
         ..ServiceSpec::default()

@@ -110,6 +110,14 @@ impl From<&Command> for v1::Command {
                 id: id.to_string(),
                 spec: Some(spec.into()),
             }),
+            Command::SetAcmeAccount(account) => Kind::SetAcmeAccount(account.as_ref().into()),
+            Command::PutCertificate {
+                certificate,
+                account,
+            } => Kind::PutCertificate(v1::PutCertificate {
+                certificate: Some(certificate.as_ref().into()),
+                account: account.0,
+            }),
             Command::RemoveVolume { name } => {
                 Kind::RemoveVolume(v1::RemoveVolume { name: name.clone() })
             }
@@ -272,6 +280,11 @@ impl TryFrom<Kind> for Command {
             Kind::CreateNetwork(m) => Self::CreateNetwork {
                 id: id("id", &m.id, NetworkId::parse)?,
                 spec: required("spec", m.spec)?,
+            },
+            Kind::SetAcmeAccount(m) => Self::SetAcmeAccount(Box::new(m.try_into()?)),
+            Kind::PutCertificate(m) => Self::PutCertificate {
+                certificate: Box::new(required("certificate", m.certificate)?),
+                account: Version(m.account),
             },
             Kind::RemoveVolume(m) => Self::RemoveVolume { name: m.name },
             Kind::RemoveNetwork(m) => Self::RemoveNetwork {

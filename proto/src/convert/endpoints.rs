@@ -1,14 +1,25 @@
 //! Converts the routing table.
 
-use swarmlet_core::endpoints::{Endpoint, EndpointState, ListenAddress, Listener, Table};
-use swarmlet_core::model::{NodeId, ServiceId, TaskId};
+use swarmlet_core::endpoints::{
+    Endpoint, EndpointState, Https, ListenAddress, Listener, Redirect, ServerCertificate, Table,
+};
+use swarmlet_core::model::{NodeId, Protocol, ServiceId, TaskId};
 
 use super::Malformed;
-use super::field::{address, enumeration, id, list, messages, mirrored, port};
+use super::field::{
+    Field, address, enumeration, id, list, messages, mirrored, nested, port, record,
+};
 use super::ports::{networks_from, networks_to, proxy_protocol_from, proxy_protocol_to};
 use crate::v1;
 
 mirrored!(EndpointState { Ready, Draining });
+record!(Https {
+    certificates,
+    challenges,
+    redirect
+});
+record!(ServerCertificate { names, pem });
+nested!(ServerCertificate, Redirect);
 
 impl From<&Table> for v1::EndpointTable {
     fn from(table: &Table) -> Self {
@@ -17,6 +28,7 @@ impl From<&Table> for v1::EndpointTable {
             listeners: messages(&table.listeners),
             relays: messages(&table.relays),
             networks: messages(&table.networks),
+            https: Some((&table.https).into()),
         }
     }
 }
@@ -33,6 +45,7 @@ impl From<&Listener> for v1::Listener {
             policy: v1::LbPolicy::from(listener.policy).into(),
             prefer_local: listener.prefer_local,
             accept_proxy: networks_to(&listener.accept_proxy),
+            tls: listener.tls.encode(),
             endpoints: messages(&listener.endpoints),
         }
     }
@@ -54,6 +67,7 @@ impl TryFrom<v1::Listener> for Listener {
             policy: enumeration::<v1::LbPolicy, _>("policy", message.policy)?,
             prefer_local: message.prefer_local,
             accept_proxy: networks_from("accept_proxy", &message.accept_proxy)?,
+            tls: Field::decode("tls", message.tls)?,
             endpoints: list("endpoints", message.endpoints)?,
         })
     }
@@ -86,6 +100,30 @@ impl TryFrom<v1::Endpoint> for Endpoint {
             weight: message.weight,
             proxy_protocol: proxy_protocol_from(message.proxy_protocol)?,
             state: enumeration::<v1::EndpointState, _>("state", message.state)?,
+        })
+    }
+}
+
+impl From<&Redirect> for v1::Redirect {
+    fn from(redirect: &Redirect) -> Self {
+        Self {
+            port: redirect.listen.port.into(),
+            to_port: redirect.to.port.into(),
+            listen_address: redirect.listen.ip.encode(),
+        }
+    }
+}
+
+impl TryFrom<v1::Redirect> for Redirect {
+    type Error = Malformed;
+
+    fn try_from(message: v1::Redirect) -> Result<Self, Malformed> {
+        let ip = Field::decode("listen_address", message.listen_address)?;
+        let protocol = Protocol::Tcp;
+        let at = |port| ListenAddress { port, protocol, ip };
+        Ok(Self {
+            listen: at(port("port", message.port)?),
+            to: at(port("to_port", message.to_port)?),
         })
     }
 }

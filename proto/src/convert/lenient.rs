@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use swarmlet_core::diagnosis::Observation;
 use swarmlet_core::endpoints::{
-    Endpoint, EndpointState, Listener, NetworkTable, NetworkTaskState, Table,
+    Endpoint, EndpointState, Https, Listener, NetworkTable, NetworkTaskState, Table,
 };
 use swarmlet_core::model::{
     Availability, ContainerStatus, Content, FileId, LbPolicy, NodeDescription, NodeId, NodeSpec,
@@ -71,7 +71,15 @@ impl LenientReader {
     /// unknown state or an unknown way to connect gets no new connections.
     pub fn table(&self, message: v1::EndpointTable) -> Table {
         let listeners = message.listeners.into_iter();
+        let https = message.https.unwrap_or_default();
         Table {
+            https: Https {
+                certificates: self.list("certificates", https.certificates),
+                challenges: self.list("challenges", https.challenges),
+                redirect: https
+                    .redirect
+                    .and_then(|it| self.keep(required("redirect", Some(it)))),
+            },
             version: Version(message.version),
             listeners: listeners.filter_map(|it| self.listener(it)).collect(),
             relays: self.list("relays", message.relays),

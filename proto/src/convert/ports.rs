@@ -1,14 +1,21 @@
 //! Converts published ports.
 
-use swarmlet_core::model::{Cidr, PortMode, PortSpec, Protocol, ProxyProtocol};
+use swarmlet_core::model::{Cidr, PortMode, PortSpec, PortTls, Protocol, ProxyProtocol};
 
 use super::Malformed;
-use super::field::{Field, enumeration, malformed, mirrored, port};
+use super::field::{Field, enumeration, malformed, mirrored, nested, port, record};
 use crate::v1;
 
 mirrored!(Protocol { Tcp, Udp });
 mirrored!(PortMode { Ingress, Host });
 mirrored!(ProxyProtocol { V1, V2 });
+record!(PortTls {
+    names,
+    raw,
+    secret,
+    secret_id
+});
+nested!(PortTls);
 
 /// Encodes the version of the PROXY protocol; absent if it is not used.
 pub(super) fn proxy_protocol_to(version: Option<ProxyProtocol>) -> Option<i32> {
@@ -42,6 +49,7 @@ impl From<&PortSpec> for v1::PortSpec {
             proxy_protocol: proxy_protocol_to(spec.proxy_protocol),
             accept_proxy: networks_to(&spec.accept_proxy),
             address: spec.address.as_ref().map(ToString::to_string),
+            tls: spec.tls.encode(),
         }
     }
 }
@@ -58,6 +66,7 @@ impl TryFrom<v1::PortSpec> for PortSpec {
             proxy_protocol: proxy_protocol_from(message.proxy_protocol)?,
             accept_proxy: networks_from("accept_proxy", &message.accept_proxy)?,
             address: Field::decode("address", message.address)?,
+            tls: Field::decode("tls", message.tls)?,
         })
     }
 }

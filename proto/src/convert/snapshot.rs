@@ -2,7 +2,7 @@
 
 use prost::Message;
 use swarmlet_core::model::{
-    Cluster, Network, Node, Service, StoredFile, Task, Timestamp, Version, Volume,
+    Certificate, Cluster, Network, Node, Service, StoredFile, Task, Timestamp, Version, Volume,
 };
 use swarmlet_core::state::State;
 
@@ -28,6 +28,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         specs,
         time_ms: state.time().0,
         leader: state.leader().map(Into::into),
+        acme_account: state.acme_account().map(Into::into),
+        certificates: state.certificates().map(Into::into).collect(),
     };
     snapshot.encode_to_vec()
 }
@@ -46,6 +48,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let networks: Vec<Network> = list("networks", snapshot.networks)?;
     let files: Vec<StoredFile> = list("files", snapshot.files)?;
     let volumes: Vec<Volume> = list("volumes", snapshot.volumes)?;
+    let certificates: Vec<Certificate> = list("certificates", snapshot.certificates)?;
     let services: Vec<Service> = list("services", snapshot.services)?;
     let specs = SharedSpecs::read(snapshot.specs);
     let tasks = snapshot.tasks.into_iter().enumerate();
@@ -58,12 +61,15 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     sorted("networks", networks.iter().map(|network| &network.id))?;
     sorted("files", files.iter().map(|file| &file.id))?;
     sorted("volumes", volumes.iter().map(|volume| &volume.name))?;
+    sorted("certificates", certificates.iter().map(|one| &one.name))?;
     sorted("services", services.iter().map(|service| &service.id))?;
     sorted("tasks", tasks.iter().map(|task| &task.id))?;
     let version = Version(snapshot.version);
     let state = State::restore(version, cluster, nodes, networks, services, tasks);
     let leader = optional("leader", snapshot.leader)?;
     let state = state.with_files(files).with_volumes(volumes).led_by(leader);
+    let account = optional("acme_account", snapshot.acme_account)?;
+    let state = state.with_certificates(account, certificates);
     Ok(state.at(Timestamp(snapshot.time_ms)))
 }
 

@@ -2041,6 +2041,22 @@ pub struct PortSpec {
     pub accept_proxy: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "12")]
     pub address: ::core::option::Option<::prost::alloc::string::String>,
+    /// Present if the balancer ends TLS.
+    #[prost(message, optional, tag = "13")]
+    pub tls: ::core::option::Option<PortTls>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PortTls {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub raw: bool,
+    /// Absent: certificates by ACME.
+    #[prost(string, optional, tag = "3")]
+    pub secret: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent: the current version.
+    #[prost(string, optional, tag = "4")]
+    pub secret_id: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Service {
@@ -2738,6 +2754,8 @@ pub struct EndpointTable {
     pub relays: ::prost::alloc::vec::Vec<Relay>,
     #[prost(message, repeated, tag = "401")]
     pub networks: ::prost::alloc::vec::Vec<NetworkTable>,
+    #[prost(message, optional, tag = "700")]
+    pub https: ::core::option::Option<Https>,
 }
 /// Where a node accepts connections between containers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2793,6 +2811,32 @@ pub struct NetworkTask {
     pub state: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Https {
+    #[prost(message, repeated, tag = "1")]
+    pub certificates: ::prost::alloc::vec::Vec<ServerCertificate>,
+    #[prost(message, repeated, tag = "2")]
+    pub challenges: ::prost::alloc::vec::Vec<ServerCertificate>,
+    #[prost(message, optional, tag = "3")]
+    pub redirect: ::core::option::Option<Redirect>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerCertificate {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "2")]
+    pub pem: ::core::option::Option<FileContent>,
+}
+/// Both ports are TCP ports of the same address.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Redirect {
+    #[prost(uint32, tag = "1")]
+    pub port: u32,
+    #[prost(uint32, tag = "2")]
+    pub to_port: u32,
+    #[prost(string, optional, tag = "3")]
+    pub listen_address: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Listener {
     #[prost(uint32, tag = "1")]
     pub port: u32,
@@ -2814,6 +2858,8 @@ pub struct Listener {
     /// Absent: all addresses on which a node publishes ports.
     #[prost(string, optional, tag = "12")]
     pub listen_address: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "13")]
+    pub tls: ::core::option::Option<PortTls>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
@@ -4868,6 +4914,133 @@ pub mod ca_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcmeAuthority {
+    #[prost(string, tag = "1")]
+    pub directory: ::prost::alloc::string::String,
+    /// In PEM. Empty: the roots of the leader's host.
+    #[prost(string, tag = "2")]
+    pub roots: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcmeAccount {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(message, optional, tag = "2")]
+    pub authority: ::core::option::Option<AcmeAuthority>,
+    #[prost(message, optional, tag = "3")]
+    pub key: ::core::option::Option<FileContent>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(message, optional, tag = "3")]
+    pub issued: ::core::option::Option<IssuedCertificate>,
+    #[prost(message, optional, tag = "4")]
+    pub order: ::core::option::Option<AcmeOrder>,
+    #[prost(message, optional, tag = "5")]
+    pub failure: ::core::option::Option<AcmeFailure>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IssuedCertificate {
+    #[prost(message, optional, tag = "1")]
+    pub pem: ::core::option::Option<FileContent>,
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub not_before_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub not_after_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub obtained_at_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub renew_at_ms: u64,
+    #[prost(uint64, tag = "7")]
+    pub ask_at_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcmeOrder {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub key: ::core::option::Option<FileContent>,
+    #[prost(message, optional, tag = "3")]
+    pub challenge: ::core::option::Option<FileContent>,
+    #[prost(uint64, tag = "4")]
+    pub shown: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcmeFailure {
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub refusals: u32,
+    #[prost(uint32, tag = "3")]
+    pub interruptions: u32,
+    #[prost(uint64, tag = "4")]
+    pub retry_at_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCertificatesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCertificatesResponse {
+    /// The time by the cluster's clock.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    /// Where new certificates are ordered.
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "3")]
+    pub certificates: ::prost::alloc::vec::Vec<CertificateView>,
+}
+/// The certificate of a name, without keys.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificateView {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Names of the services that publish the name. Empty for a certificate that is only kept.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent: by ACME.
+    #[prost(string, optional, tag = "3")]
+    pub secret: ::core::option::Option<::prost::alloc::string::String>,
+    /// The authority that has issued it. Empty for a secret, and before the first certificate.
+    #[prost(string, tag = "4")]
+    pub directory: ::prost::alloc::string::String,
+    /// Absent: there is no certificate yet.
+    #[prost(uint64, optional, tag = "5")]
+    pub not_after_ms: ::core::option::Option<u64>,
+    /// When the next order or attempt is due.
+    #[prost(uint64, optional, tag = "6")]
+    pub renew_at_ms: ::core::option::Option<u64>,
+    /// An attempt is due or in progress.
+    #[prost(bool, tag = "7")]
+    pub ordering: bool,
+    /// Why the last attempt has failed.
+    #[prost(string, optional, tag = "8")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewCertificateRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewCertificateResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetAuthorityRequest {
+    #[prost(message, optional, tag = "1")]
+    pub authority: ::core::option::Option<AcmeAuthority>,
+    /// Whether certificates in use that come from another authority may be replaced.
+    #[prost(bool, tag = "2")]
+    pub replace: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetAuthorityResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNodesRequest {
     /// Absent: all nodes.
     #[prost(string, optional, tag = "1")]
@@ -6001,6 +6174,80 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveVolume"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_certificates(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListCertificates",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "ListCertificates"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes the next order of a name due at once.
+        pub async fn renew_certificate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenewCertificateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenewCertificateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RenewCertificate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "RenewCertificate"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Chooses where certificates are ordered. The leader first checks that the authority answers.
+        pub async fn set_authority(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetAuthorityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/SetAuthority",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "SetAuthority"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_tasks(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTasksRequest>,
@@ -6233,6 +6480,29 @@ pub mod control_server {
             request: tonic::Request<super::RemoveVolumeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveVolumeResponse>,
+            tonic::Status,
+        >;
+        async fn list_certificates(
+            &self,
+            request: tonic::Request<super::ListCertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCertificatesResponse>,
+            tonic::Status,
+        >;
+        /// Makes the next order of a name due at once.
+        async fn renew_certificate(
+            &self,
+            request: tonic::Request<super::RenewCertificateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenewCertificateResponse>,
+            tonic::Status,
+        >;
+        /// Chooses where certificates are ordered. The leader first checks that the authority answers.
+        async fn set_authority(
+            &self,
+            request: tonic::Request<super::SetAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetAuthorityResponse>,
             tonic::Status,
         >;
         async fn list_tasks(
@@ -7153,6 +7423,141 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/swarmlet.v1.Control/ListCertificates" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListCertificatesSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListCertificatesRequest>
+                    for ListCertificatesSvc<T> {
+                        type Response = super::ListCertificatesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCertificatesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::list_certificates(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListCertificatesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/RenewCertificate" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenewCertificateSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RenewCertificateRequest>
+                    for RenewCertificateSvc<T> {
+                        type Response = super::RenewCertificateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewCertificateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::renew_certificate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenewCertificateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/SetAuthority" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetAuthoritySvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::SetAuthorityRequest>
+                    for SetAuthoritySvc<T> {
+                        type Response = super::SetAuthorityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetAuthorityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::set_authority(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetAuthoritySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/swarmlet.v1.Control/ListTasks" => {
                     #[allow(non_camel_case_types)]
                     struct ListTasksSvc<T: Control>(pub Arc<T>);
@@ -7421,7 +7826,7 @@ pub struct Event {
     pub index: u64,
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
-    /// "node", "service", "task", "network", "secret", "config" or "volume".
+    /// "node", "service", "task", "network", "secret", "config", "volume" or "certificate".
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     /// The names of actions and details are those of `docker events`, where it has them.
@@ -9698,7 +10103,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 400, 401, 450, 451, 452, 500, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 400, 401, 450, 451, 452, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -9744,6 +10149,10 @@ pub mod command {
         RetireFile(super::RetireFile),
         #[prost(message, tag = "500")]
         RemoveVolume(super::RemoveVolume),
+        #[prost(message, tag = "700")]
+        SetAcmeAccount(super::AcmeAccount),
+        #[prost(message, tag = "701")]
+        PutCertificate(super::PutCertificate),
         #[prost(message, tag = "20")]
         CreateService(super::CreateService),
         #[prost(message, tag = "21")]
@@ -9907,6 +10316,13 @@ pub struct RetireFile {
     pub id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutCertificate {
+    #[prost(message, optional, tag = "1")]
+    pub certificate: ::core::option::Option<Certificate>,
+    #[prost(uint64, tag = "2")]
+    pub account: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolume {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -10055,6 +10471,11 @@ pub struct Snapshot {
     /// The last manager that recorded that it leads.
     #[prost(message, optional, tag = "620")]
     pub leader: ::core::option::Option<Leader>,
+    #[prost(message, optional, tag = "700")]
+    pub acme_account: ::core::option::Option<AcmeAccount>,
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "701")]
+    pub certificates: ::prost::alloc::vec::Vec<Certificate>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndWait {

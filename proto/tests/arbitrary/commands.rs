@@ -5,6 +5,7 @@ use proptest::option;
 use proptest::prelude::*;
 use swarmlet_core::command::{Command, NewTask, Proposal};
 
+use super::https::{account, certificate};
 use super::*;
 
 /// One strategy for each variant of [`Command`].
@@ -89,6 +90,15 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         file_id().prop_map(|id| Command::RetireFile { id }).boxed(),
         text()
             .prop_map(|name| Command::RemoveVolume { name })
+            .boxed(),
+        account()
+            .prop_map(|account| Command::SetAcmeAccount(Box::new(account)))
+            .boxed(),
+        (certificate().prop_map(Box::new), version())
+            .prop_map(|(certificate, account)| Command::PutCertificate {
+                certificate,
+                account,
+            })
             .boxed(),
     ]
 }

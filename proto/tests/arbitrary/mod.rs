@@ -4,6 +4,7 @@ mod check;
 pub(crate) mod commands;
 mod engine;
 mod file;
+mod https;
 mod network;
 mod node;
 mod spec;
@@ -104,16 +105,19 @@ fn lb_policy() -> impl Strategy<Value = LbPolicy> {
 
 fn port_spec() -> impl Strategy<Value = PortSpec> {
     let ports = (any::<u16>(), any::<u16>());
-    let balancer = (networks(), option::of(any::<IpAddr>()));
+    let balancer = (networks(), option::of(any::<IpAddr>()), https::tls());
     (ports, protocol(), port_mode(), proxy_protocol(), balancer).prop_map(
-        |((target, published), protocol, mode, proxy_protocol, (accept_proxy, address))| PortSpec {
-            target,
-            published,
-            protocol,
-            mode,
-            proxy_protocol,
-            accept_proxy,
-            address,
+        |((target, published), protocol, mode, proxy_protocol, (accept_proxy, address, tls))| {
+            PortSpec {
+                target,
+                published,
+                protocol,
+                mode,
+                proxy_protocol,
+                accept_proxy,
+                tls,
+                address,
+            }
         },
     )
 }
@@ -343,7 +347,7 @@ pub(crate) type Parts = (
     Option<Cluster>,
     Vec<Node>,
     Vec<Network>,
-    (Vec<StoredFile>, Vec<Volume>),
+    (Vec<StoredFile>, Vec<Volume>, https::Stored),
     Vec<Service>,
     Vec<Task>,
 );
@@ -354,21 +358,21 @@ pub(crate) fn parts() -> impl Strategy<Value = Parts> {
         option::of(cluster()),
         vec(node(), 0..3),
         vec(network(), 0..3),
-        (vec(file(), 0..3), vec(volume(), 0..3)),
+        (vec(file(), 0..3), vec(volume(), 0..3), https::stored()),
         vec(service(), 0..3),
         vec(task(), 0..3),
     )
 }
 
 pub(crate) fn restore(parts: Parts) -> State {
-    let (version, cluster, nodes, networks, (files, volumes), services, tasks) = parts;
+    let (version, cluster, nodes, networks, (files, volumes, acme), services, tasks) = parts;
     let state = State::restore(version, cluster, nodes, networks, services, tasks);
     let leader = Leader {
         node: NodeId::from_random(1),
         term: version.0,
     };
     let state = state.with_files(files).with_volumes(volumes);
-    state.led_by(Some(leader))
+    state.with_certificates(acme.0, acme.1).led_by(Some(leader))
 }
 
 fn volume() -> impl Strategy<Value = Volume> {
@@ -413,7 +417,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         listen,
         service_id(),
         text(),
-        (lb_policy(), any::<bool>(), networks()),
+        (lb_policy(), any::<bool>(), networks(), https::tls()),
         vec(endpoint, 0..3),
     )
         .prop_map(|(listen, service, service_name, lb, endpoints)| Listener {
@@ -423,15 +427,22 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
             policy: lb.0,
             prefer_local: lb.1,
             accept_proxy: lb.2,
+            tls: lb.3,
             endpoints,
         });
     let listeners = vec(listener, 0..3);
-    (version(), listeners, relays(), network_tables()).prop_map(
-        |(version, listeners, relays, networks)| Table {
+    (
+        version(),
+        listeners,
+        relays(),
+        network_tables(),
+        https::table(),
+    )
+        .prop_map(|(version, listeners, relays, networks, https)| Table {
+            https,
             version,
             listeners,
             relays,
             networks,
-        },
-    )
+        })
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::model::{ContainerSpec, Content, FileKind, FileSpec, StoredFile};
+use swarmlet_core::model::{Content, FileKind, FileSpec, StoredFile};
+use swarmlet_proto::clock::now;
+use swarmlet_proto::server_certificate::Leaf;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
@@ -46,6 +48,7 @@ impl<'a> Files<'a> {
             request.dry_run = true;
             let answer = call(client.control().create_file(request)).await?;
             if answer.changed {
+                check_certificate(stack, kind, spec)?;
                 changed.push(Changed {
                     kind,
                     spec,
@@ -121,18 +124,25 @@ fn check(stack: &Stack, known: &[StoredFile]) -> Result<()> {
             );
         }
     }
-    let containers = stack
+    let files = stack
         .services
         .iter()
-        .flat_map(|service| &service.spec.task.containers);
-    let used: BTreeSet<(FileKind, &str)> = containers
-        .flat_map(ContainerSpec::files)
-        .map(|(kind, file)| (kind, file.name.as_str()))
-        .collect();
+        .flat_map(|service| service.spec.files());
+    let used: BTreeSet<(FileKind, &str)> = files.map(|(kind, name, _)| (kind, name)).collect();
     for (kind, name) in used {
         let is_own = own(stack).any(|(own, spec)| own == kind && spec.name == name);
         if !is_own && !known.iter().any(|file| is(file, kind, name)) {
             bail!("{kind} {name} not found: create it with swarmlet {kind} create {name} FILE");
+        }
+    }
+    Ok(())
+}
+
+/// Checks a secret that is the certificate of a port. The managers could do so only after the deployment has begun.
+fn check_certificate(stack: &Stack, kind: FileKind, file: &FileSpec) -> Result<()> {
+    for tls in stack.services.iter().flat_map(|service| service.spec.tls()) {
+        if kind == FileKind::Secret && tls.secret.as_ref() == Some(&file.name) {
+            Leaf::check_secret(file, &tls.names, now())?;
         }
     }
     Ok(())

@@ -17,6 +17,7 @@ fn tasks() -> Tasks {
             mode: PortMode::Host,
             proxy_protocol: None,
             accept_proxy: Vec::new(),
+            tls: None,
             address: None,
         }];
         world.create(number, spec);

@@ -33,9 +33,11 @@ fn tables_are_translated() {
         policy: LbPolicy::LeastConn,
         prefer_local: true,
         accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
+        tls: None,
         endpoints: vec![endpoint(1, false), endpoint(2, true)],
     };
     let routed = RoutedTable {
+        https: swarmlet_core::endpoints::Https::default(),
         version: 7,
         listeners: vec![
             listener(80, Protocol::Tcp, own),

@@ -1,0 +1,143 @@
+//! `certificate ls/renew/authority`, and the wait for the certificates of a changed service.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use swarmlet_core::model::{AcmeAuthority, PortTls, ServiceSpec};
+use swarmlet_proto::v1;
+
+use super::Failures;
+use crate::args::{AuthorityArgs, CertificateCommand, RenewArgs, WaitFlags};
+use crate::client::{Client, ClientError, call};
+use crate::output::{CertificateRow, Style, certificate_rows, list, print, urls};
+
+/// How long to wait for orders. One takes a few seconds, and they continue without the command.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Time between two questions about them.
+const POLL: Duration = Duration::from_millis(300);
+
+/// Runs a `certificate` command.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn run(command: CertificateCommand, client: &Client) -> Result<()> {
+    match command {
+        CertificateCommand::Ls(flags) => {
+            let rows = certificate_rows(read(client).await?);
+            Ok(print(&list(&rows, Style::of(&flags))?)?)
+        }
+        CertificateCommand::Renew(args) => renew(&args, client).await,
+        CertificateCommand::Authority(args) => authority(args, client).await,
+    }
+}
+
+/// Waits for the first certificates of a service, and says where it answers. A missing certificate is only a warning:
+/// the service has changed as requested, and DNS is often set later.
+///
+/// # Errors
+/// The cluster cannot be reached.
+pub(super) async fn follow(spec: &ServiceSpec, flags: &WaitFlags, client: &Client) -> Result<()> {
+    let names: BTreeSet<String> = spec.tls().flat_map(|tls| tls.names.clone()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let patience = flags.wait_timeout.unwrap_or(PATIENCE);
+    let is_awaited = |row: &CertificateRow| row.ordering && !row.valid;
+    for row in settled(&names, is_awaited, patience, client).await? {
+        if let Some(problem) = row.problem() {
+            eprintln!("warning: {problem}");
+        }
+        if row.valid && !flags.quiet {
+            eprintln!(
+                "Service  {}  answers at {}",
+                spec.name,
+                urls(&spec.ports, &row.name)
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn renew(args: &RenewArgs, client: &Client) -> Result<()> {
+    let mut failures = Failures::default();
+    let mut names = BTreeSet::new();
+    for name in args.names.iter().map(|name| PortTls::normal_name(name)) {
+        let request = v1::RenewCertificateRequest { name: name.clone() };
+        match call(client.control().renew_certificate(request)).await {
+            Ok(_) if args.detach => print(&format!("{name}\n"))?,
+            Ok(_) => drop(names.insert(name)),
+            Err(error) => failures.note(&error),
+        }
+    }
+    for row in settled(&names, |row| row.ordering, PATIENCE, client).await? {
+        match row.problem() {
+            Some(problem) => failures.note(&problem),
+            None if row.ordering => failures.note(&row.unfinished()),
+            None => print(&format!("{}\n", row.name))?,
+        }
+    }
+    failures.result()
+}
+
+async fn authority(args: AuthorityArgs, client: &Client) -> Result<()> {
+    if let Some(given) = args.directory {
+        let directory = match given.as_str() {
+            "letsencrypt" => AcmeAuthority::LETS_ENCRYPT.to_owned(),
+            "letsencrypt-staging" => AcmeAuthority::LETS_ENCRYPT_STAGING.to_owned(),
+            _ => given,
+        };
+        let roots = args.roots.map(|path| {
+            let text = std::fs::read_to_string(&path);
+            // An empty file must be refused like any other without a certificate, and not mean "no file".
+            text.map(|text| text + "\n")
+                .with_context(|| format!("cannot read {}", path.display()))
+        });
+        let roots = roots.transpose()?.unwrap_or_default();
+        let request = v1::SetAuthorityRequest {
+            authority: Some(v1::AcmeAuthority { directory, roots }),
+            replace: args.replace,
+        };
+        call(client.control().set_authority(request)).await?;
+    }
+    Ok(print(&format!("{}\n", read(client).await?.directory))?)
+}
+
+/// The certificates of some names, once none is awaited, the time is over, or the user presses Ctrl-C.
+async fn settled(
+    names: &BTreeSet<String>,
+    is_awaited: fn(&CertificateRow) -> bool,
+    patience: Duration,
+    client: &Client,
+) -> Result<Vec<CertificateRow>> {
+    let begun = Instant::now();
+    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
+    let mut is_told = false;
+    loop {
+        let mut rows = certificate_rows(read(client).await?);
+        rows.retain(|row| names.contains(&row.name));
+        let Some(awaited) = rows
+            .iter()
+            .find(|row| is_awaited(row))
+            .filter(|_| begun.elapsed() < patience)
+        else {
+            return Ok(rows);
+        };
+        if !std::mem::replace(&mut is_told, true) {
+            eprintln!("Waiting for the certificate of {}", awaited.name);
+        }
+        if tokio::time::timeout(POLL, &mut interrupted).await.is_ok() {
+            return Ok(rows);
+        }
+    }
+}
+
+async fn read(client: &Client) -> Result<v1::ListCertificatesResponse, ClientError> {
+    call(
+        client
+            .control()
+            .list_certificates(v1::ListCertificatesRequest {}),
+    )
+    .await
+}

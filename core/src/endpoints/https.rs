@@ -1,0 +1,123 @@
+//! The part of the routing table for ports with TLS.
+
+use std::collections::BTreeMap;
+
+use super::{ListenAddress, Listener};
+use crate::model::{Content, PortTls, Protocol, Service, StoredFile};
+use crate::state::State;
+
+/// Certificates and redirects.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Https {
+    /// At most one for each published name.
+    pub certificates: Vec<ServerCertificate>,
+    /// The answers to TLS-ALPN-01 challenges.
+    pub challenges: Vec<ServerCertificate>,
+    /// Present if browsers are sent from port 80 to port 443.
+    pub redirect: Option<Redirect>,
+}
+
+/// A certificate, and the names for which balancers serve it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerCertificate {
+    /// Names of listeners. The certificate may be valid for more.
+    pub names: Vec<String>,
+    /// The chain and the private key, in PEM.
+    pub pem: Content,
+}
+
+/// A port for plain HTTP that sends clients to a port with TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Redirect {
+    /// Where clients connect.
+    pub listen: ListenAddress,
+    /// The port with TLS.
+    pub to: ListenAddress,
+}
+
+pub(super) fn derive(state: &State, listeners: &[Listener]) -> Https {
+    let challenges = state.certificates().filter_map(|record| {
+        let pem = &record.order.as_ref()?.challenge;
+        (!pem.0.is_empty()).then(|| ServerCertificate {
+            names: vec![record.name.clone()],
+            pem: pem.clone(),
+        })
+    });
+    Https {
+        certificates: certificates(state),
+        challenges: challenges.collect(),
+        redirect: redirect(state, listeners),
+    }
+}
+
+/// Gives all listeners of an address the proxies that any of them accepts: the PROXY header comes before the server name.
+/// The listeners must be sorted.
+pub(super) fn share_proxies(listeners: &mut [Listener]) {
+    for group in listeners.chunk_by_mut(|one, other| one.listen == other.listen) {
+        let mut all = Vec::new();
+        for network in group.iter().flat_map(|one| &one.accept_proxy) {
+            if !all.contains(network) {
+                all.push(*network);
+            }
+        }
+        for listener in group {
+            listener.accept_proxy.clone_from(&all);
+        }
+    }
+}
+
+fn certificates(state: &State) -> Vec<ServerCertificate> {
+    let mut by_name = BTreeMap::new();
+    for service in state.services().filter(|service| !service.removing) {
+        for tls in service.spec.tls() {
+            let found = |name| Some((name, certificate(state, service, tls, name)?));
+            by_name.extend(tls.names.iter().map(String::as_str).filter_map(found));
+        }
+    }
+    // A secret may have a hundred names. It is sent once.
+    let mut names: BTreeMap<&[u8], Vec<String>> = BTreeMap::new();
+    for (name, pem) in by_name {
+        names.entry(&pem.0).or_default().push(name.to_owned());
+    }
+    let certificates = names.into_iter().map(|(pem, names)| ServerCertificate {
+        names,
+        pem: Content(pem.to_vec()),
+    });
+    certificates.collect()
+}
+
+fn certificate<'a>(
+    state: &'a State,
+    service: &Service,
+    tls: &PortTls,
+    name: &str,
+) -> Option<&'a Content> {
+    let secret = |tls: &PortTls| {
+        let file: &StoredFile = state.file(tls.secret_id.as_ref()?)?;
+        Some(&file.spec.content)
+    };
+    let ordered = || Some(&state.certificate(name)?.issued.as_ref()?.pem);
+    // A name that changes from a secret to ACME keeps working until its first order is complete.
+    let previous = || {
+        let ports = service.previous_spec.as_ref()?.tls();
+        ports
+            .filter(|tls| tls.names.iter().any(|own| own == name))
+            .find_map(secret)
+    };
+    secret(tls).or_else(ordered).or_else(previous)
+}
+
+fn redirect(state: &State, listeners: &[Listener]) -> Option<Redirect> {
+    let is_https = |listener: &&Listener| {
+        listener.listen.port == PortTls::HTTPS_PORT
+            && listener.tls.as_ref().is_some_and(|tls| !tls.raw)
+    };
+    let to = listeners.iter().find(is_https)?.listen;
+    let port = PortTls::HTTP_PORT;
+    // Ports with mode=host count as well, although they have no listener.
+    let services = state.services().filter(|service| !service.removing);
+    let mut ports = services.flat_map(|service| &service.spec.ports);
+    let is_taken = ports.any(|own| (own.published, own.protocol) == (port, Protocol::Tcp));
+    let listen = ListenAddress { port, ..to };
+    (!is_taken).then_some(Redirect { listen, to })
+}

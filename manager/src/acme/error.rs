@@ -1,0 +1,96 @@
+//! Why an attempt to get a certificate failed. Users read these texts in `certificate ls`.
+
+use std::time::Duration;
+
+use instant_acme::Problem;
+use swarmlet_core::certificates::Setback;
+use swarmlet_proto::server_certificate::Unusable;
+
+/// Each text is complete, because it is stored as the reason.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AcmeError {
+    #[error("invalid URL {0:?}: expected https://HOST/PATH")]
+    Url(String),
+    #[error("the file of roots contains no certificate in PEM")]
+    InvalidRoots,
+    #[error("the leader's host has no trusted roots: install the package ca-certificates")]
+    NoRoots,
+    #[error("the leader cannot reach {host}: {reason}")]
+    Unreachable { host: String, reason: String },
+    #[error("the authority is unavailable: {reason}")]
+    Unavailable {
+        reason: String,
+        retry_after: Duration,
+    },
+    #[error("the server's answer is not valid ACME: {0}")]
+    Protocol(String),
+    #[error("the authority refused: {0}")]
+    Refused(String),
+    #[error(
+        "the authority could not validate the name: {0}. Check that its A and AAAA records lead to the nodes, and that \
+         port 443 is open to the internet as plain TCP"
+    )]
+    NotValidated(String),
+    #[error(
+        "the authority does not offer the challenge tls-alpn-01: choose another one, or use cert=SECRET"
+    )]
+    NoChallenge,
+    #[error("the balancer of {0} has not acknowledged the challenge: run `swarmlet doctor` there")]
+    NotAcknowledged(String),
+    #[error("the authority has not completed the order yet")]
+    Slow,
+    #[error("the authority issued an unusable certificate: {0}")]
+    Unusable(#[from] Unusable),
+    #[error("cannot create a key or a request: {0}")]
+    Key(#[from] rcgen::Error),
+    /// The record has changed, or this manager does not lead any more.
+    #[error("the attempt is outdated")]
+    Outdated,
+}
+
+impl AcmeError {
+    /// Only a verdict ends an order. After any other error, the authority may already have issued the certificate, and
+    /// another order would count against its limit of duplicates.
+    pub(super) fn setback(&self) -> Setback {
+        match self {
+            Self::Refused(_)
+            | Self::NotValidated(_)
+            | Self::NoChallenge
+            | Self::Unusable(_)
+            | Self::Key(_) => Setback::Refused,
+            Self::Unavailable { retry_after, .. } => Setback::Interrupted(*retry_after),
+            _ => Setback::Interrupted(Duration::ZERO),
+        }
+    }
+}
+
+impl From<instant_acme::Error> for AcmeError {
+    fn from(error: instant_acme::Error) -> Self {
+        match error {
+            instant_acme::Error::Api(problem) if is_passing(&problem) => Self::Unavailable {
+                reason: detail(&problem),
+                retry_after: Duration::ZERO,
+            },
+            instant_acme::Error::Api(problem) => Self::Refused(detail(&problem)),
+            // Errors of the HTTP client come back through the library.
+            instant_acme::Error::Other(other) => match other.downcast() {
+                Ok(own) => *own,
+                Err(other) => Self::Protocol(other.to_string()),
+            },
+            other => Self::Protocol(other.to_string()),
+        }
+    }
+}
+
+/// A nonce can expire, and the last request of a former leader can arrive late.
+fn is_passing(problem: &Problem) -> bool {
+    let kind = problem.r#type.as_deref().unwrap_or_default();
+    kind.ends_with(":badNonce") || kind.ends_with(":orderNotReady")
+}
+
+pub(super) fn detail(problem: &Problem) -> String {
+    let text = problem.detail.as_deref().or(problem.r#type.as_deref());
+    text.unwrap_or("it gave no reason")
+        .trim_end_matches('.')
+        .to_owned()
+}

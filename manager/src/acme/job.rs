@@ -1,0 +1,256 @@
+//! One attempt for one name.
+//!
+//! The job reads from the authority how far an order is, and takes the next step (RFC 8555, 7.1.6). A new order and one
+//! of an earlier leader therefore take the same path.
+//!
+//! ```text
+//! pending ── all balancers have the challenge: validate ──▶ ready ── finalize ──▶ processing ──▶ valid: download
+//!    └──────────────────────────────▶ invalid ◀───────────────┴───────────────────────┘
+//! ```
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use instant_acme::{
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType,
+    Identifier, NewOrder, Order, OrderStatus,
+};
+use swarmlet_core::certificates::{self, Advice, Step};
+use swarmlet_core::model::{AcmeAccount, AcmeOrder, Certificate, Content, Timestamp, Version};
+use swarmlet_proto::server_certificate::Leaf;
+use time::OffsetDateTime;
+use tokio::time::sleep;
+
+use super::account::Login;
+use super::error::{AcmeError, detail};
+use super::keys;
+use crate::leader::volatile::VolatileState;
+use crate::propose;
+use crate::raft::Raft;
+
+/// Milliseconds between two questions about an order. Most orders take a few seconds. After a minute, the job makes
+/// room for other names, and a later one continues.
+const POLL_MS: [u64; 10] = [
+    250, 500, 1000, 2000, 3000, 3000, 5000, 10_000, 15_000, 20_000,
+];
+
+/// How long to wait for balancers before users are told which ones are missing. A lost node is down long before.
+const ACKNOWLEDGE: Duration = Duration::from_secs(20);
+
+/// Time between two looks at the acknowledgements.
+const LOOK: Duration = Duration::from_millis(50);
+
+type Result<T> = std::result::Result<T, AcmeError>;
+
+pub(super) struct Job {
+    pub(super) raft: Raft,
+    pub(super) volatile: Arc<VolatileState>,
+    pub(super) login: Arc<Login>,
+    pub(super) account: AcmeAccount,
+    pub(super) record: Certificate,
+}
+
+impl Job {
+    pub(super) async fn run(mut self, step: Step) {
+        if let Err(error) = self.take(step).await {
+            tracing::debug!(name = self.record.name, %error, "the result of an attempt was not written");
+        }
+    }
+
+    async fn take(&mut self, step: Step) -> Result<()> {
+        // A new leader may not have applied the order of its predecessor yet.
+        if self.stored().await? != self.record {
+            return Err(AcmeError::Outdated);
+        }
+        let name = self.record.name.clone();
+        match step {
+            Step::Obtain => match self.obtain().await {
+                Ok(()) => tracing::info!(name, "certificate obtained"),
+                Err(AcmeError::Outdated) => return Err(AcmeError::Outdated),
+                Err(error) => {
+                    tracing::warn!(name, %error, "cannot obtain a certificate");
+                    self.login.forget();
+                    self.record
+                        .failed(error.setback(), &error.to_string(), self.raft.now());
+                }
+            },
+            Step::AskForRenewal => {
+                let advice = self.advice().await.unwrap_or_else(|error| {
+                    tracing::warn!(name, %error, "no renewal information; the planned time stays");
+                    None
+                });
+                self.record.advised(advice, self.raft.now());
+            }
+        }
+        self.write().await
+    }
+
+    async fn obtain(&mut self) -> Result<()> {
+        let account = self.login.get(&self.account).await?;
+        if self.record.order.is_none() {
+            self.record.order = Some(self.place(&account).await?);
+            self.write().await?;
+        }
+        let stored = self.record.order.clone().ok_or(AcmeError::Outdated)?;
+        for pause_ms in POLL_MS {
+            let mut order = account.order(stored.url.clone()).await?;
+            match order.state().status {
+                OrderStatus::Pending => self.validate(&mut order, &stored).await?,
+                OrderStatus::Ready => {
+                    order
+                        .finalize_csr(&keys::request(&self.record.name, &stored.key)?)
+                        .await?
+                }
+                OrderStatus::Processing | OrderStatus::Valid => {}
+                OrderStatus::Invalid => return Err(verdict(&mut order).await),
+            }
+            if order.state().status == OrderStatus::Valid {
+                return self.download(&mut order, &stored).await;
+            }
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+        Err(AcmeError::Slow)
+    }
+
+    /// Places an order, and prepares the answer to its challenge.
+    async fn place(&self, account: &Account) -> Result<AcmeOrder> {
+        let mut order = self.new_order(account).await?;
+        let mut challenge = Content::default();
+        let mut authorizations = order.authorizations();
+        if let Some(mut authorization) = authorizations.next().await.transpose()?
+            && authorization.status == AuthorizationStatus::Pending
+        {
+            let offered = authorization.challenge(ChallengeType::TlsAlpn01);
+            let proof = offered.ok_or(AcmeError::NoChallenge)?.key_authorization();
+            challenge = keys::challenge(&self.record.name, proof.digest().as_ref())?;
+        }
+        Ok(AcmeOrder {
+            url: order.url().to_owned(),
+            key: keys::new_key()?,
+            challenge,
+            shown: Version::default(),
+        })
+    }
+
+    /// A renewal names the certificate that it replaces, which exempts it from rate limits. Authorities refuse this if
+    /// they have no renewal information, or if a lost order has named the same one.
+    async fn new_order(&self, account: &Account) -> Result<Order> {
+        let names = [Identifier::Dns(self.record.name.clone())];
+        if let Some(replaced) = self.present() {
+            let renewal = NewOrder::new(&names).replaces(replaced);
+            match account.new_order(&renewal).await.map_err(AcmeError::from) {
+                Err(error @ (AcmeError::Refused(_) | AcmeError::Protocol(_))) => {
+                    tracing::debug!(name = self.record.name, %error, "ordering without `replaces`");
+                }
+                result => return result,
+            }
+        }
+        Ok(account.new_order(&NewOrder::new(&names)).await?)
+    }
+
+    /// Asks the authority to validate the name, unless it does so already.
+    async fn validate(&self, order: &mut Order, stored: &AcmeOrder) -> Result<()> {
+        let mut authorizations = order.authorizations();
+        if let Some(mut authorization) = authorizations.next().await.transpose()?
+            && authorization.status == AuthorizationStatus::Pending
+            && let Some(mut challenge) = authorization.challenge(ChallengeType::TlsAlpn01)
+            && challenge.status == ChallengeStatus::Pending
+        {
+            self.until_acknowledged(stored).await?;
+            challenge.set_ready().await?;
+        }
+        Ok(())
+    }
+
+    async fn until_acknowledged(&self, order: &AcmeOrder) -> Result<()> {
+        let begun = Instant::now();
+        loop {
+            let state = self.raft.state();
+            // The challenge leaves the table with the order, and balancers acknowledge that table as well.
+            if state.certificate(&self.record.name) != Some(&self.record) {
+                return Err(AcmeError::Outdated);
+            }
+            let awaited = certificates::awaited(&state, &self.volatile.acks(Instant::now()), order);
+            let Some(node) = awaited.first() else {
+                return Ok(());
+            };
+            if begun.elapsed() > ACKNOWLEDGE {
+                return Err(AcmeError::NotAcknowledged(
+                    node.description.hostname.clone(),
+                ));
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    async fn download(&mut self, order: &mut Order, stored: &AcmeOrder) -> Result<()> {
+        let chain = order.certificate().await?.ok_or(AcmeError::Slow)?;
+        let pem = [&stored.key.0, chain.as_bytes()].concat();
+        let (leaf, now) = (Leaf::read(&pem)?, self.raft.now());
+        leaf.check(std::slice::from_ref(&self.record.name), now)?;
+        self.record.obtained(
+            Content(pem),
+            &self.account.authority.directory,
+            leaf.valid,
+            now,
+        );
+        Ok(())
+    }
+
+    /// Asks when to renew; `None` if the authority does not support this.
+    async fn advice(&self) -> Result<Option<Advice>> {
+        let Some(present) = self.present() else {
+            return Ok(None);
+        };
+        let account = self.login.get(&self.account).await?;
+        let (info, valid_for) = match account.renewal_info(&present).await {
+            Err(instant_acme::Error::Unsupported(_)) => return Ok(None),
+            answer => answer?,
+        };
+        let time =
+            |at: OffsetDateTime| Timestamp(u64::try_from(at.unix_timestamp()).unwrap_or(0) * 1000);
+        let window = time(info.suggested_window.start)..time(info.suggested_window.end);
+        Ok(Some(Advice { window, valid_for }))
+    }
+
+    /// The authority's identifier of the present certificate, if it has issued it.
+    fn present(&self) -> Option<CertificateIdentifier<'static>> {
+        let issued = self.record.issued.as_ref();
+        let issued =
+            issued.filter(|issued| issued.directory == self.account.authority.directory)?;
+        let leaf = Leaf::read(&issued.pem.0).ok()?;
+        CertificateIdentifier::try_from(&leaf.der).ok()
+    }
+
+    /// Writes the record, and reads what `apply` has filled in.
+    async fn write(&mut self) -> Result<()> {
+        let command = certificates::put(self.record.clone(), &self.account);
+        propose::one(&self.raft, command)
+            .await
+            .map_err(|_| AcmeError::Outdated)?;
+        self.record = self.stored().await?;
+        Ok(())
+    }
+
+    async fn stored(&self) -> Result<Certificate> {
+        let state = self.raft.linearizable().await.ok();
+        let state = state.filter(|state| state.acme_account() == Some(&self.account));
+        let state = state.ok_or(AcmeError::Outdated)?;
+        Ok(certificates::record(&state, &self.record.name))
+    }
+}
+
+/// Why an order is invalid. The challenge usually has the better explanation.
+async fn verdict(order: &mut Order) -> AcmeError {
+    let mut authorizations = order.authorizations();
+    if let Some(Ok(authorization)) = authorizations.next().await
+        && let Some(problem) = authorization
+            .challenges
+            .iter()
+            .find_map(|one| one.error.as_ref())
+    {
+        return AcmeError::NotValidated(detail(problem));
+    }
+    let problem = order.state().error.as_ref();
+    AcmeError::Refused(problem.map_or_else(|| "the order has expired".to_owned(), detail))
+}

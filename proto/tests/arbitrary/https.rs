@@ -1,0 +1,122 @@
+//! Random ports with TLS, and certificates.
+
+use std::net::IpAddr;
+
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use swarmlet_core::endpoints::{Https, ListenAddress, Redirect, ServerCertificate};
+use swarmlet_core::model::{
+    AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, Content, IssuedCertificate,
+    PortTls, Protocol, Timestamp,
+};
+
+use super::file::file_id;
+use super::{text, timestamp, version};
+
+/// The part of the state.
+pub(crate) type Stored = (Option<AcmeAccount>, Vec<Certificate>);
+
+pub(super) fn stored() -> BoxedStrategy<Stored> {
+    (option::of(account()), vec(certificate(), 0..3)).boxed()
+}
+
+pub(super) fn tls() -> BoxedStrategy<Option<PortTls>> {
+    let parts = (
+        vec(text(), 0..3),
+        any::<bool>(),
+        option::of(text()),
+        option::of(file_id()),
+    );
+    option::of(parts.prop_map(|(names, raw, secret, secret_id)| PortTls {
+        names,
+        raw,
+        secret,
+        secret_id,
+    }))
+    .boxed()
+}
+
+pub(super) fn account() -> impl Strategy<Value = AcmeAccount> {
+    (version(), text(), text(), content()).prop_map(|(version, directory, roots, key)| {
+        AcmeAccount {
+            version,
+            authority: AcmeAuthority { directory, roots },
+            key,
+        }
+    })
+}
+
+pub(super) fn certificate() -> impl Strategy<Value = Certificate> {
+    let issued = (content(), text(), any::<[u64; 5]>()).prop_map(|(pem, directory, times)| {
+        let [not_before, not_after, obtained_at, renew_at, ask_at] = times.map(Timestamp);
+        IssuedCertificate {
+            pem,
+            directory,
+            not_before,
+            not_after,
+            obtained_at,
+            renew_at,
+            ask_at,
+        }
+    });
+    let order =
+        (text(), content(), content(), version()).prop_map(|(url, key, challenge, shown)| {
+            AcmeOrder {
+                url,
+                key,
+                challenge,
+                shown,
+            }
+        });
+    let failure = (text(), any::<[u32; 2]>(), timestamp()).prop_map(
+        |(reason, [refusals, interruptions], retry_at)| AcmeFailure {
+            reason,
+            refusals,
+            interruptions,
+            retry_at,
+        },
+    );
+    // Names are unique in a state.
+    let name = any::<u128>().prop_map(|number| number.to_string());
+    (
+        name,
+        version(),
+        option::of(issued),
+        option::of(order),
+        option::of(failure),
+    )
+        .prop_map(|(name, version, issued, order, failure)| Certificate {
+            name,
+            version,
+            issued,
+            order,
+            failure,
+        })
+}
+
+pub(super) fn table() -> BoxedStrategy<Https> {
+    let served = || {
+        let one = (vec(text(), 0..3), content());
+        vec(
+            one.prop_map(|(names, pem)| ServerCertificate { names, pem }),
+            0..3,
+        )
+    };
+    let redirect = any::<([u16; 2], Option<IpAddr>)>().prop_map(|(ports, ip)| {
+        let protocol = Protocol::Tcp;
+        let [listen, to] = ports.map(|port| ListenAddress { port, protocol, ip });
+        Redirect { listen, to }
+    });
+    (served(), served(), option::of(redirect))
+        .prop_map(|(certificates, challenges, redirect)| Https {
+            certificates,
+            challenges,
+            redirect,
+        })
+        .boxed()
+}
+
+fn content() -> impl Strategy<Value = Content> {
+    vec(any::<u8>(), 0..8).prop_map(Content)
+}
