@@ -241,8 +241,13 @@ async fn answer(
         .get(HOST)
         .and_then(|host| host.to_str().ok())
         .unwrap_or("-");
+    let headers = request.headers().iter();
+    let forwarded: String = headers
+        .filter(|(name, _)| name.as_str().starts_with("x-forwarded-"))
+        .map(|(name, value)| format!("{name}: {}\n", value.as_bytes().escape_ascii()))
+        .collect();
     let mut response = text(format!(
-        "{hostname}\nHostname: {hostname}\nRemote: {peer}\nHost: {host}\nRequest: {} {}\n",
+        "{hostname}\nHostname: {hostname}\nRemote: {peer}\nHost: {host}\n{forwarded}Request: {} {}\n",
         request.method(),
         request.uri()
     ));

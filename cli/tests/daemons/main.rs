@@ -12,6 +12,7 @@ mod events;
 mod exec;
 mod forced;
 mod handover;
+mod https;
 mod logs;
 mod loopback;
 mod mistakes;

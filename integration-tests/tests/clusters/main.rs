@@ -10,6 +10,7 @@ mod cluster;
 mod images;
 
 mod faults;
+mod https;
 mod laptop;
 mod network;
 mod package;
