@@ -11,6 +11,7 @@ mod pool;
 mod relays;
 mod routes;
 mod table;
+mod vpc;
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
@@ -108,6 +109,7 @@ pub fn supports_networks(runtime: RuntimeKind, advertise: IpAddr) -> Result<(), 
 /// Why this node has no container network.
 pub(crate) async fn prepare(runtime: RuntimeKind, advertise: IpAddr) -> Result<HostKernel, String> {
     supports_networks(runtime, advertise)?;
+    vpc::learn().await;
     HostKernel::new().await.map_err(explain)
 }
 
@@ -144,9 +146,16 @@ pub(crate) async fn try_port(settings: &Settings, advertise: IpAddr) -> Result<(
 ///
 /// # Errors
 /// The address pool has no free subnet.
-pub(crate) fn check_pool(settings: &Settings, advertise: IpAddr, state: &State) -> Result<()> {
+pub(crate) async fn check_pool(
+    settings: &Settings,
+    advertise: IpAddr,
+    state: &State,
+) -> Result<()> {
     match supports_networks(settings.runtime, advertise) {
-        Ok(()) => pool::check(state, &routes()),
+        Ok(()) => {
+            vpc::learn().await;
+            pool::check(state, &routes())
+        }
         Err(_) => Ok(()),
     }
 }

@@ -7,14 +7,17 @@ use std::net::Ipv4Addr;
 use swarmlet_core::model::Cidr;
 use swarmlet_network::kernel::BRIDGE_PREFIX;
 
+use super::vpc;
+
 /// Shorter prefixes belong to default routes. VPNs split them into two halves.
 const SHORTEST: u32 = 2;
 
 /// The destinations of the host's IPv4 routes, without the default route and without the bridges of
-/// container networks.
+/// container networks. On EC2, the blocks of the VPC count as routes.
 pub(super) fn routes() -> Vec<Cidr> {
     // A kernel without this file has no IPv4, and a container network does not start there.
-    parse(&fs::read_to_string("/proc/net/route").unwrap_or_default())
+    let own = parse(&fs::read_to_string("/proc/net/route").unwrap_or_default());
+    [&own, vpc::blocks()].concat()
 }
 
 /// Reads `/proc/net/route`: after a title, a line for each route with the interface, the destination

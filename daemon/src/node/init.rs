@@ -54,7 +54,7 @@ impl Node {
         };
         let stop = CancellationToken::new();
         let started = async {
-            check_pool(&settings, address.ip(), &manager.state())?;
+            check_pool(&settings, address.ip(), &manager.state()).await?;
             identity
                 .save(&layout.certificates())
                 .context("cannot save the node's certificate")?;
