@@ -1,7 +1,7 @@
 //! Edits of the published ports.
 
 use super::{EditError, Result};
-use crate::model::PortSpec;
+use crate::model::{PortSpec, PortTls};
 
 /// Removes published ports, then adds others. An already published port keeps its position and
 /// gets the new options.
@@ -17,6 +17,7 @@ pub(super) fn edit(ports: &mut Vec<PortSpec>, removed: &[PortSpec], added: &[Por
             same_number
                 && same_mode
                 && (known.target, known.protocol) == (port.target, port.protocol)
+                && !has_other_names(known, port)
         });
         match known {
             Some(known) => {
@@ -63,8 +64,58 @@ fn remove_port(ports: &mut Vec<PortSpec>, wanted: &PortSpec) -> Result {
         let port = shown(wanted);
         return Err(EditError::NotPublished { port, known });
     }
-    ports.retain(|port| !found.contains(port));
+    match &wanted.tls {
+        Some(tls) => remove_names(ports, &found, tls),
+        None => {
+            ports.retain(|port| !found.contains(port));
+            Ok(())
+        }
+    }
+}
+
+/// Removes server names from the ports in `found`. A port ends with its last name.
+fn remove_names(ports: &mut Vec<PortSpec>, found: &[PortSpec], removed: &PortTls) -> Result {
+    let known: Vec<_> = found
+        .iter()
+        .flat_map(|port| &port.tls)
+        .flat_map(names)
+        .collect();
+    let removed = names(removed);
+    if let Some(name) = removed.iter().find(|name| !known.contains(name)) {
+        let port = shown(&found[0]);
+        return Err(EditError::NotPublished {
+            known: match known.as_slice() {
+                [] => format!("{port} without TLS"),
+                known => format!("{port},tls={}", known.join(",")),
+            },
+            port: format!("{port},tls={name}"),
+        });
+    }
+    ports.retain_mut(|port| match (found.contains(port), &mut port.tls) {
+        (true, Some(tls)) => {
+            tls.names.retain(|name| !removed.contains(name));
+            !tls.names.is_empty()
+        }
+        _ => true,
+    });
     Ok(())
+}
+
+/// Whether both ports have TLS, but no common name. Adding a name must not take the existing ones offline.
+fn has_other_names(known: &PortSpec, added: &PortSpec) -> bool {
+    let both = known
+        .tls
+        .as_ref()
+        .map(names)
+        .zip(added.tls.as_ref().map(names));
+    both.is_some_and(|(known, added)| !added.iter().any(|name| known.contains(name)))
+}
+
+fn names(tls: &PortTls) -> Vec<String> {
+    tls.names
+        .iter()
+        .map(|name| PortTls::normal_name(name))
+        .collect()
 }
 
 /// A port in the format of `--publish`.
@@ -74,4 +125,34 @@ fn shown(port: &PortSpec) -> String {
         published => format!("{published}:"),
     };
     format!("{published}{}/{}", port.target, port.protocol)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::ingress;
+
+    fn https(names: &str) -> PortSpec {
+        let tls = PortTls {
+            names: names.split(',').map(str::to_owned).collect(),
+            ..PortTls::default()
+        };
+        PortSpec {
+            tls: Some(tls),
+            ..ingress(443, 80)
+        }
+    }
+
+    #[test]
+    fn an_edit_of_one_server_name_keeps_the_others() {
+        let mut ports = vec![https("a")];
+        edit(&mut ports, &[], &[https("b"), https("a,c")]).unwrap();
+        assert_eq!(ports, [https("a,c"), https("b")]);
+        edit(&mut ports, &[https("A,b")], &[]).unwrap();
+        assert_eq!(ports, [https("c")]);
+        let error = edit(&mut ports, &[https("a")], &[]).unwrap_err();
+        assert!(error.to_string().contains("443:80/tcp,tls=c"), "{error}");
+        edit(&mut ports, &[ingress(443, 80)], &[]).unwrap();
+        assert_eq!(ports, []);
+    }
 }
