@@ -209,6 +209,7 @@ pub(super) fn roll_back(
     // If the user has scaled the service since, the reason was its load, which has not changed.
     spec.mode = service.spec.mode;
     spec.task.renew_credentials(&service.spec.task);
+    spec.renew_certificates(&service.spec);
     // A version that failed is not kept for a later rollback.
     let previous = is_deployed(state, service).then(|| Box::new(service.spec.clone()));
     let remade = remakes(&service.spec, &spec);

@@ -22,6 +22,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// When to ask again for the time to renew if the authority does not answer (RFC 9773, 4.3.3).
 const ASK_AGAIN: Duration = Duration::from_secs(6 * 3600);
 
+/// After this many interruptions, an order that the authority does not find is gone.
+const LOOKUPS: u32 = 3;
+
 /// The authority writes most of a reason, and every manager stores it.
 const MAX_REASON_BYTES: usize = 1000;
 
@@ -30,6 +33,8 @@ const MAX_REASON_BYTES: usize = 1000;
 pub enum Setback {
     /// There is no verdict yet. The same order continues, not before the time that the authority has asked for.
     Interrupted(Duration),
+    /// The authority does not know the order. It has forgotten an old one, or its servers have not all heard of a new one.
+    NotFound,
     /// The order cannot succeed. The next attempt needs a new one.
     Refused,
 }
@@ -85,13 +90,19 @@ impl Certificate {
     /// Records a failed attempt. The present certificate stays.
     pub fn failed(&mut self, setback: Setback, reason: &str, now: Timestamp) {
         let failure = self.failure.get_or_insert_default();
-        let pause = failure.count(setback);
+        let pause = match setback {
+            Setback::Interrupted(asked) => failure.interrupted(asked),
+            Setback::NotFound if failure.interruptions < LOOKUPS => {
+                failure.interrupted(Duration::ZERO)
+            }
+            Setback::NotFound | Setback::Refused => {
+                self.order = None;
+                failure.refused()
+            }
+        };
         failure.retry_at = now.after(pause);
         // Reasons are printed to terminals.
         failure.reason = cut(reason.replace(char::is_control, " "), MAX_REASON_BYTES);
-        if setback == Setback::Refused {
-            self.order = None;
-        }
     }
 
     /// Makes the next attempt due at once, because a user asks for it.
@@ -117,22 +128,19 @@ impl IssuedCertificate {
     }
 }
 
+/// Each method counts a setback, and returns the pause after it.
 impl AcmeFailure {
-    /// Counts a setback, and returns the pause after it.
-    fn count(&mut self, setback: Setback) -> Duration {
-        match setback {
-            Setback::Refused => {
-                let minutes = AFTER_REFUSAL[(self.refusals as usize).min(AFTER_REFUSAL.len() - 1)];
-                self.refusals = self.refusals.saturating_add(1);
-                self.interruptions = 0;
-                MINUTE * minutes
-            }
-            Setback::Interrupted(asked) => {
-                let (first, longest) = AFTER_INTERRUPTION;
-                let own = first.saturating_mul(2_u32.saturating_pow(self.interruptions));
-                self.interruptions = self.interruptions.saturating_add(1);
-                own.min(longest).max(asked.min(LONGEST_PAUSE))
-            }
-        }
+    fn refused(&mut self) -> Duration {
+        let minutes = AFTER_REFUSAL[(self.refusals as usize).min(AFTER_REFUSAL.len() - 1)];
+        self.refusals = self.refusals.saturating_add(1);
+        self.interruptions = 0;
+        MINUTE * minutes
+    }
+
+    fn interrupted(&mut self, asked: Duration) -> Duration {
+        let (first, longest) = AFTER_INTERRUPTION;
+        let own = first.saturating_mul(2_u32.saturating_pow(self.interruptions));
+        self.interruptions = self.interruptions.saturating_add(1);
+        own.min(longest).max(asked.min(LONGEST_PAUSE))
     }
 }

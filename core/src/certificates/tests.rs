@@ -182,6 +182,19 @@ fn pauses_grow_and_only_a_refusal_ends_the_order() {
 }
 
 #[test]
+fn an_order_that_is_not_found_is_looked_up_again() {
+    let mut record = Certificate {
+        order: order(""),
+        ..Certificate::default()
+    };
+    let kept = [(); 4].map(|()| {
+        record.failed(Setback::NotFound, "no such order", Timestamp(0));
+        record.order.is_some()
+    });
+    assert_eq!(kept, [true, true, true, false]);
+}
+
+#[test]
 fn a_failure_keeps_the_certificate_and_a_user_can_end_its_pause() {
     let mut world = World::with_name();
     world.issue();
@@ -309,6 +322,12 @@ fn a_port_keeps_its_version_of_a_secret() {
         "a rollback needs it"
     );
     assert_eq!(world.served(), ["new"]);
+    world.ok(Command::RollbackService {
+        id: service_id(1),
+        expected: world.state.service(&service_id(1)).unwrap().version,
+        message: String::new(),
+    });
+    assert_eq!(world.served(), ["new"], "the old one may have expired");
 
     publish(&mut world, None);
     assert_eq!(world.served(), ["new"], "until the order is complete");

@@ -49,6 +49,18 @@ impl ServiceSpec {
             && self.ports.len() == ports.len()
             && pairs.all(|(one, other)| one.is_same_to_tasks(other))
     }
+
+    /// Takes the versions of certificates from a later specification: the earlier ones may have expired.
+    pub(crate) fn renew_certificates(&mut self, later: &Self) {
+        for tls in self.ports.iter_mut().flat_map(|port| &mut port.tls) {
+            let mut all = later.tls();
+            if let Some(later) =
+                all.find(|later| later.names == tls.names && later.secret == tls.secret)
+            {
+                tls.secret_id.clone_from(&later.secret_id);
+            }
+        }
+    }
 }
 
 impl TaskSpec {

@@ -26,6 +26,8 @@ pub(crate) enum AcmeError {
     Protocol(String),
     #[error("the authority refused: {0}")]
     Refused(String),
+    #[error("the authority does not know the URL: {0}")]
+    NotFound(String),
     #[error(
         "the authority could not validate the name: {0}. Check that its A and AAAA records lead to the nodes, and that \
          port 443 is open to the internet as plain TCP"
@@ -58,6 +60,7 @@ impl AcmeError {
             | Self::NoChallenge
             | Self::Unusable(_)
             | Self::Key(_) => Setback::Refused,
+            Self::NotFound(_) => Setback::NotFound,
             Self::Unavailable { retry_after, .. } => Setback::Interrupted(*retry_after),
             _ => Setback::Interrupted(Duration::ZERO),
         }

@@ -160,7 +160,7 @@ fn failure(response: &Response<Bytes>, now: OffsetDateTime) -> Option<AcmeError>
     };
     if status == StatusCode::NOT_FOUND {
         // Authorities forget old orders, and some then send no problem document.
-        return Some(AcmeError::Refused(reason()));
+        return Some(AcmeError::NotFound(reason()));
     }
     let asked = || {
         let text = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(check(429, "120"), wait(120));
         assert_eq!(check(503, "Thu, 01 Jan 1970 01:00:00 GMT"), wait(3600));
         assert_eq!(check(500, "soon"), wait(0));
-        assert_eq!(check(404, "1"), Some(Setback::Refused));
+        assert_eq!(check(404, "1"), Some(Setback::NotFound));
         assert_eq!(check(400, "1"), None);
         assert_eq!(check(200, "1"), None);
     }

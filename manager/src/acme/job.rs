@@ -139,7 +139,11 @@ impl Job {
         if let Some(replaced) = self.present() {
             let renewal = NewOrder::new(&names).replaces(replaced);
             match account.new_order(&renewal).await.map_err(AcmeError::from) {
-                Err(error @ (AcmeError::Refused(_) | AcmeError::Protocol(_))) => {
+                Err(
+                    error @ (AcmeError::Refused(_)
+                    | AcmeError::NotFound(_)
+                    | AcmeError::Protocol(_)),
+                ) => {
                     tracing::debug!(name = self.record.name, %error, "ordering without `replaces`");
                 }
                 result => return result,
