@@ -116,8 +116,34 @@ pub(super) fn check_secrets<'a>(
     Ok(())
 }
 
+/// Warnings about the ports with TLS.
+pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let others = state.services().filter(|other| !other.removing);
+    let proxies = others.filter_map(|other| different_proxies(spec, &other.spec));
+    proxies
+        .take(1)
+        .chain(unreachable_name(state, spec))
+        .collect()
+}
+
+/// A PROXY header comes before the server name, so services on one port cannot differ in it.
+fn different_proxies(spec: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
+    let port = spec.ports.iter().find(|port| {
+        let mut theirs = other.ports.iter().filter(|theirs| theirs.tls.is_some());
+        theirs.any(|theirs| {
+            theirs.published == port.published && theirs.accept_proxy != port.accept_proxy
+        })
+    })?;
+    (other.name != spec.name).then(|| {
+        format!(
+            "service {} shares port {} and has another accept-proxy. Both values apply to both services\n",
+            other.name, port.published
+        )
+    })
+}
+
 /// Warns about a name that the authority probably cannot validate.
-pub(super) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+fn unreachable_name(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_new = |name: &&String| state.certificate(name).is_none();
     let ordered = spec.tls().filter(|tls| tls.secret.is_none());
     let name = ordered.flat_map(|tls| &tls.names).find(is_new)?;
@@ -212,5 +238,31 @@ fn secret<'a>(state: &'a State, tls: &PortTls) -> Option<&'a StoredFile> {
     match &tls.secret_id {
         Some(id) => state.file(id),
         None => state.file_named(FileKind::Secret, tls.secret.as_ref()?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::PortSpec;
+
+    use super::*;
+
+    #[test]
+    fn services_on_one_port_are_warned_of_different_proxies() {
+        let spec = |name: &str, published, proxies: &str| ServiceSpec {
+            name: name.to_owned(),
+            ports: vec![PortSpec {
+                published,
+                accept_proxy: vec![proxies.parse().unwrap()],
+                tls: Some(PortTls::default()),
+                ..PortSpec::default()
+            }],
+            ..ServiceSpec::default()
+        };
+        let warns = |other| different_proxies(&spec("shop", 443, "10.0.0.0/8"), &other).is_some();
+        assert!(warns(spec("api", 443, "10.0.0.0/9")));
+        assert!(!warns(spec("api", 443, "10.0.0.0/8")));
+        assert!(!warns(spec("api", 8443, "10.0.0.0/9")));
+        assert!(!warns(spec("shop", 443, "10.0.0.0/9")));
     }
 }

@@ -133,7 +133,7 @@ impl ControlService {
         images.set(&mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
-        warnings.extend(certificates::warning(state, &spec));
+        warnings.extend(certificates::warnings(state, &spec));
         Ok((spec, warnings))
     }
 
@@ -258,7 +258,7 @@ impl Control for ControlService {
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),
-                certificates::warning(state, &spec),
+                certificates::warnings(state, &spec),
             );
             // Nothing is written for an equal specification, because most deployments of a stack change few services.
             // It does continue a paused update.
@@ -273,14 +273,14 @@ impl Control for ControlService {
             };
             Ok((Some(command), told))
         };
-        let (effect, (id, earlier_update_ms, warning)) =
+        let (effect, (id, earlier_update_ms, warnings)) =
             self.change(request.expected, make).await?;
         Ok(Response::new(v1::UpdateServiceResponse {
             version: effect.version.0,
             id,
             changed: effect.changed,
             earlier_update_ms,
-            warnings: images.warnings.into_iter().chain(warning).collect(),
+            warnings: images.warnings.into_iter().chain(warnings).collect(),
         }))
     }
 
