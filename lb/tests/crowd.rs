@@ -191,8 +191,10 @@ async fn ten_thousand_at_once_are_served_or_wait() {
         "descriptors: {baseline} before, {} now",
         outside.held().descriptors
     );
+    // Each engine opens one netlink socket when it first needs it.
+    let engines = std::thread::available_parallelism().unwrap().get();
     until("descriptors are back", async || {
-        outside.held().descriptors <= baseline
+        outside.held().descriptors <= baseline + engines
     })
     .await;
     balancer.shutdown().await.unwrap();
