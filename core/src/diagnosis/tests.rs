@@ -202,6 +202,16 @@ fn a_node_that_is_gone_is_no_closed_port() {
 }
 
 #[test]
+fn a_node_that_died_before_the_election_is_no_closed_port() {
+    let (mut world, mut heard) = (three(), well());
+    heard.ages.remove(&node_id(3));
+    heard.ages = crate::liveness::ages(&world.state, &heard.ages, Duration::from_secs(4));
+    heard.observations.get_mut(&node_id(1)).unwrap().failing =
+        vec![failing(3, ProbedPort::Tasks, 8.0)];
+    assert_eq!(problems(&mut world, &heard), [""; 0]);
+}
+
+#[test]
 fn a_node_that_leaves_is_neither_closed_nor_cut_off() {
     let mut world = three();
     let mut heard = well();
