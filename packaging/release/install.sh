@@ -137,15 +137,28 @@ install_deb() {
 	fi
 }
 
+# At the first boot, other programs of a cloud host install packages, and rpm does not wait for their lock.
+when_unlocked() {
+	for _ in $(seq 60); do
+		output=$(as_root env LC_ALL=C "$@" 2>&1) && return
+		case $output in
+		*'transaction lock'* | *'Key import failed'*) sleep 5 ;;
+		*) break ;;
+		esac
+	done
+	printf '%s\n' "$output" >&2
+	return 1
+}
+
 install_rpm() {
 	if ! rpm --query --quiet "swarmlet-$version-1"; then
 		package=swarmlet-$version-1.$(uname -m).rpm
 		download "$package"
 		# Unlike dnf, rpm refuses to replace a newer version.
-		as_root rpm --upgrade "$downloads/$package"
+		when_unlocked rpm --upgrade "$downloads/$package"
 	fi
 	if [ -n "$docker" ] && ! has dockerd; then
-		as_root dnf install --assumeyes docker
+		when_unlocked dnf install --assumeyes docker
 	fi
 }
 
