@@ -35,7 +35,7 @@ use crate::publisher::Publisher;
 use crate::random::random;
 use crate::routing::{Router, SinkReport, TableSink};
 use crate::runtime::{Runtime, Scope, plain_files};
-use crate::session::{Farewell, Session};
+use crate::session::{Farewell, Session, followed_by};
 use crate::store::{Kept, Store, StoreError};
 use crate::worker::{Worker, WorkerHandle};
 
@@ -145,8 +145,8 @@ pub struct Agent {
     runtime: Arc<dyn Runtime>,
     scope: Scope,
     store: Store,
-    /// The managers from the configuration.
-    seeds: Vec<SocketAddr>,
+    /// The managers from the configuration, or those that were suggested since.
+    suggested: watch::Sender<Vec<SocketAddr>>,
     connected: watch::Receiver<Connection>,
     problems: watch::Receiver<Vec<NodeProblem>>,
     farewell: Farewell,
@@ -194,11 +194,10 @@ impl Agent {
         let (vault, files) = open_files(&config, &identities).await?;
         let mut ports = Ports::new(&config.node, config.local, config.task_ports, kept.ports);
         let probe = ports.for_probes();
-        let probe_port = probe
-            .as_ref()
-            .and_then(|listener| listener.local_addr().ok())
-            .map_or(0, |address| address.port());
-        let managers = managers(kept.managers, config.managers.clone());
+        let bound = probe.as_ref().and_then(|probe| probe.local_addr().ok());
+        let probe_port = bound.map_or(0, |address| address.port());
+        let managers = first_managers(kept.managers, &config);
+        let suggested = watch::Sender::new(config.managers.clone());
         let (connection, connected) = watch::channel(Connection::default());
         let (to_watcher, told_of_cluster) = watch::channel(Told::default());
         let (watcher, views) = Watcher::new(
@@ -246,6 +245,7 @@ impl Agent {
             store: store.clone(),
             worker: handle.clone(),
             managers,
+            suggested: suggested.subscribe(),
             membership: Membership::new(kept.incarnation),
             statuses: told.statuses,
             engine: told.engine,
@@ -278,7 +278,7 @@ impl Agent {
             runtime,
             scope: config.scope(),
             store,
-            seeds: config.managers,
+            suggested,
             connected,
             problems: views.problems,
             farewell,
@@ -290,7 +290,12 @@ impl Agent {
     /// The known managers, with or without a session. This reads a small file.
     #[must_use]
     pub fn managers(&self) -> Vec<SocketAddr> {
-        managers(self.store.managers(), self.seeds.clone())
+        followed_by(self.store.managers(), self.suggested.borrow().clone())
+    }
+
+    /// Names managers to try if those of the last session do not answer.
+    pub fn suggest(&self, managers: Vec<SocketAddr>) {
+        self.suggested.send_replace(managers);
     }
 
     /// State of the connection to the managers.
@@ -364,13 +369,10 @@ async fn open_files(
     Ok((vault, files))
 }
 
-/// The managers of the last session, followed by configured ones that are not among them.
-fn managers(kept: Vec<SocketAddr>, seeds: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let mut managers = kept;
-    for seed in seeds {
-        if !managers.contains(&seed) {
-            managers.push(seed);
-        }
-    }
-    managers
+/// The managers of the last session, and the node's own. The other configured ones may have been replaced long ago, and
+/// waiting for each of them would take so long that the node counts as down.
+fn first_managers(kept: Vec<SocketAddr>, config: &AgentConfig) -> Vec<SocketAddr> {
+    let mut configured = config.managers.clone();
+    configured.retain(|address| kept.is_empty() || address.ip() == config.advertise);
+    followed_by(kept, configured)
 }

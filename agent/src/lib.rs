@@ -28,6 +28,7 @@ pub mod routing;
 pub mod runtime;
 mod session;
 mod store;
+mod task_use;
 pub mod whoami;
 mod worker;
 

@@ -37,7 +37,7 @@ use self::description::{describe_network, redescribe};
 pub(crate) use self::farewell::Farewell;
 use self::link::{Link, SessionError};
 use self::order::{BACKOFF, jittered, order};
-use self::serve::send_heartbeats;
+use self::serve::{send_cpu, send_heartbeats};
 use crate::cause::chain;
 use crate::connection::Connection;
 use crate::description::{NodeFacts, describe};
@@ -76,6 +76,8 @@ pub(crate) struct Session {
     pub(crate) store: Store,
     pub(crate) worker: WorkerHandle,
     pub(crate) managers: Vec<SocketAddr>,
+    /// Further addresses, to try if none of `managers` answers.
+    pub(crate) suggested: watch::Receiver<Vec<SocketAddr>>,
     pub(crate) membership: Membership,
     pub(crate) statuses: watch::Receiver<Outbox>,
     /// Whether the engine answers.
@@ -106,7 +108,9 @@ impl Session {
         loop {
             let suspects = self.views.suspects.borrow().clone();
             let mut answered = false;
-            for manager in order(&self.managers, self.facts.advertise, &suspects, random()) {
+            let known = order(&self.managers, self.facts.advertise, &suspects, random());
+            let suggested = self.suggested.borrow().clone();
+            for manager in followed_by(known, suggested) {
                 let ended = tokio::select! {
                     () = stop.cancelled() => return,
                     ended = self.with(manager) => ended,
@@ -217,9 +221,12 @@ impl Session {
                     description,
                 );
                 let farewell = self.farewell.wanted.clone();
+                let measuring =
+                    send_cpu(&link, self.runtime.kind(), self.statuses.clone(), &farewell);
                 tokio::select! {
                     ended = self.serve(&link, inbound) => ended,
                     ended = describing => ended,
+                    ended = measuring => ended,
                     ended = send_heartbeats(&link, heartbeat, &farewell) => ended,
                 }
             }
@@ -287,6 +294,16 @@ impl Session {
         let heartbeat = Duration::from_millis(welcome.heartbeat_ms).clamp(HEARTBEAT.0, HEARTBEAT.1);
         Ok((link, inbound, heartbeat))
     }
+}
+
+/// Appends the addresses that a list does not have yet.
+pub(crate) fn followed_by(mut known: Vec<SocketAddr>, further: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    for address in further {
+        if !known.contains(&address) {
+            known.push(address);
+        }
+    }
+    known
 }
 
 #[cfg(test)]

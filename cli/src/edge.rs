@@ -101,6 +101,11 @@ fn with_switch_values(command: clap::Command) -> clap::Command {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
+    #[cfg(target_os = "linux")]
+    if let Some(via) = &cli.global.via {
+        one_thread()?.block_on(crate::host::aws::via::run(via, &cli.command))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let target = cli.global.target();
     match cli.command {
         #[cfg(target_os = "linux")]
@@ -125,6 +130,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
         Command::Context(command) => commands::context::run(command, &target)?,
+        Command::Cluster(command) => one_thread()?
+            .block_on(async { commands::cluster::run(command, &target.connect().await?).await })?,
         Command::Node(command) => {
             return one_thread()?
                 .block_on(async { commands::node::run(command, &target.connect().await?).await });

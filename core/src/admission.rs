@@ -52,7 +52,10 @@ pub fn replicas(
     spec: &ServiceSpec,
     spec_bytes: usize,
 ) -> Result<(), InvalidSpec> {
-    let replicas = |spec: &ServiceSpec| spec.mode.replicas().unwrap_or(0) as usize;
+    let replicas = |spec: &ServiceSpec| {
+        let most = spec.autoscale.map(|autoscale| autoscale.max);
+        most.or(spec.mode.replicas()).unwrap_or(0) as usize
+    };
     let wanted = replicas(spec);
     let most = MAX_TASKS_BYTES / spec_bytes.max(1);
     if wanted > most {

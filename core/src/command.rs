@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::model::{
     AcmeAccount, Certificate, Cluster, ClusterSpec, FileId, FileKind, FileSpec, JoinSecret, Leader,
     ManagerInfo, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState,
-    PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec, TaskId, TaskState,
+    Notice, PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec, TaskId, TaskState,
     TaskStatus, Timestamp, UpdateState, Version,
 };
 
@@ -92,6 +92,31 @@ pub enum Command {
         expected: Version,
         /// The new specification.
         spec: NodeSpec,
+    },
+    /// Promotes or demotes a node by the leader's decision. Unlike a user's, it does not change the eligibility.
+    SetRole {
+        /// The node.
+        id: NodeId,
+        /// The version that the proposer saw.
+        expected: Version,
+        /// The new role.
+        role: Role,
+    },
+    /// Records a notice, and imposes its availability.
+    SetNotice {
+        /// The node.
+        id: NodeId,
+        /// `None` restores the earlier availability.
+        notice: Option<Notice>,
+    },
+    /// Records the EC2 instance of a node that has not joined by its IAM role.
+    SetInstance {
+        /// The node.
+        id: NodeId,
+        /// The id of the instance.
+        instance: String,
+        /// The value of the label `zone`.
+        zone: String,
     },
     /// Records a node's description of itself.
     DescribeNode {
@@ -205,6 +230,17 @@ pub enum Command {
         expected: Version,
         /// The complete new specification.
         spec: Box<ServiceSpec>,
+    },
+    /// Changes the number of a service's tasks by the autoscaler's decision.
+    Autoscale {
+        /// The service.
+        id: ServiceId,
+        /// The version that the proposer saw.
+        expected: Version,
+        /// The new number.
+        replicas: u32,
+        /// The reason, for `service ps`.
+        reason: String,
     },
     /// Rolls a service back to the last specification whose deployment completed.
     RollbackService {

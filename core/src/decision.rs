@@ -17,16 +17,16 @@ pub struct Decision {
     pub reason: Option<Reason>,
 }
 
-/// Why a decider changes a task.
+/// Why a decider changes a task or a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {
-    /// The effect on the task.
+    /// The effect.
     pub effect: Effect,
     /// The cause of the decision.
     pub text: String,
 }
 
-/// The effect of a decision on a task.
+/// The effect of a decision on a task or a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     /// The task was created.
@@ -47,6 +47,12 @@ pub enum Effect {
     Succeeded,
     /// The task's node is gone, and its final state is unknown.
     Orphaned,
+    /// The node becomes a manager.
+    Promoted,
+    /// The node becomes a worker.
+    Demoted,
+    /// The node is no longer a member.
+    Removed,
 }
 
 impl Decision {
@@ -102,6 +108,9 @@ impl fmt::Display for Effect {
             Self::Stopped => "task stopping",
             Self::Succeeded => "ended task replaced",
             Self::Orphaned => "task orphaned",
+            Self::Promoted => "node promoted",
+            Self::Demoted => "node demoted",
+            Self::Removed => "node removed",
         })
     }
 }

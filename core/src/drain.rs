@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use crate::command::Command;
 use crate::decision::{self, Decision, Effect};
-use crate::liveness;
 use crate::model::{
     Draining, Node, NodeId, NodeState, Service, ServiceSpec, Task, TaskId, TaskState, Timestamp,
     Version,
 };
 use crate::state::State;
+use crate::{liveness, notices};
 
 /// The longest wait for the balancer of a live node: longer than any healthy balancer takes, and short enough that
 /// a hung one does not delay every scale-down.
@@ -125,6 +125,8 @@ fn drained(
         "no balancer sends connections to it any more"
     } else if now.since(draining.since) >= drain_timeout(service) {
         "its connections did not end within the drain timeout"
+    } else if notices::is_last_call(state, task, now) {
+        "its host is about to stop"
     } else {
         return None;
     };

@@ -4,6 +4,7 @@
 //! the current specification. If the service is changed at the same moment, the manager applies the edit again to the
 //! result, so neither change is lost.
 
+mod autoscale;
 mod engine;
 mod files;
 mod ports;
@@ -14,12 +15,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use crate::model::{
-    Attachment, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec, FileKind,
-    FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig, LogDriver, Mount,
-    Platform, PortSpec, Preference, RegistryAuth, Resources, RestartPolicy, ServiceMode,
-    ServiceSpec, Strategy, TaskSpec, UpdateConfig,
+    Attachment, Autoscale, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec,
+    FileKind, FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig,
+    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, Resources, RestartPolicy,
+    ServiceMode, ServiceSpec, Strategy, TaskSpec, UpdateConfig,
 };
 
+pub use autoscale::keep_autoscaling;
 pub use engine::{EngineEdit, EngineKeys};
 
 /// A change of a service. Removals come first, so that one edit can replace an entry.
@@ -90,6 +92,10 @@ pub struct ServiceSettings {
     pub registry_auth: Option<RegistryAuth>,
     pub replicas: Option<u32>,
     pub max_concurrent: Option<u32>,
+    /// Only its range counts.
+    pub autoscale: Option<Autoscale>,
+    pub autoscale_cpu: Option<u32>,
+    pub no_autoscale: bool,
     pub limits: ResourceSettings,
     pub reservations: ResourceSettings,
     pub restart: RestartPolicy,
@@ -166,6 +172,14 @@ pub enum EditError {
     /// There is no check whose timing could be changed.
     #[error("there is no check to time: name one with --check-http or --check-tcp")]
     NoCheck,
+    /// The autoscaler would undo the change.
+    #[error(
+        "the autoscaler sets the number of tasks: run `service update` with --autoscale MIN..MAX, or with --no-autoscale"
+    )]
+    Autoscaled,
+    /// There is no range.
+    #[error("--autoscale-cpu needs --autoscale MIN..MAX")]
+    NoAutoscale,
 }
 
 type Result<T = ()> = std::result::Result<T, EditError>;
@@ -188,6 +202,7 @@ impl ServiceEdit {
         spec.task.force_update = spec.task.force_update.wrapping_add(u64::from(*force));
         self.edit_task(&mut spec.task)?;
         set_numbers(&mut spec.mode, set)?;
+        autoscale::edit(&mut spec.autoscale, set)?;
         spec.lb.set(&set.lb);
         set_update(&mut spec.update, &set.update);
         set_update(&mut spec.rollback, &set.rollback);
@@ -303,6 +318,9 @@ impl ResourceSettings {
 /// services at once.
 pub fn scaled(spec: &ServiceSpec, replicas: u32) -> std::result::Result<ServiceSpec, InvalidSpec> {
     let invalid = |reason: &dyn Display| InvalidSpec(format!("{}: {reason}", spec.name));
+    if spec.autoscale.is_some() {
+        return Err(invalid(&EditError::Autoscaled));
+    }
     // Docker's text.
     let not_scalable = "scale can only be used with replicated or replicated-job mode";
     let mode = spec.mode.scaled(replicas);

@@ -19,6 +19,8 @@
 //! - [`drain`] decides when a task may stop.
 //! - [`rebalance`] decides which tasks move.
 //! - [`liveness`] decides which nodes are ready, unknown or down.
+//! - [`seats`] decides which nodes are managers, and [`notices`] what happens to hosts that go away.
+//! - [`autoscale`] decides how many tasks a service needs.
 //! - [`networks`] creates the network of services that name none.
 //! - [`files`] removes old versions of secrets and configs.
 //! - [`certificates`] decides when to order and to renew the certificates of published names.
@@ -43,6 +45,7 @@ extern crate self as swarmlet_core;
 
 pub mod admission;
 pub mod apply;
+pub mod autoscale;
 pub mod certificates;
 pub mod changed;
 pub mod check;
@@ -65,6 +68,7 @@ pub mod logs;
 pub mod model;
 pub mod moment;
 pub mod networks;
+pub mod notices;
 pub mod orchestrator;
 pub mod plan;
 pub mod random;
@@ -75,6 +79,7 @@ pub mod restart_policy;
 mod rules;
 pub mod scheduler;
 pub mod schema;
+pub mod seats;
 pub mod state;
 #[cfg(test)]
 mod testing;

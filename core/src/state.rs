@@ -153,6 +153,13 @@ impl State {
         self.nodes.get(id).map(AsRef::as_ref)
     }
 
+    /// The node of an EC2 instance.
+    #[must_use]
+    pub fn node_on(&self, instance: &str) -> Option<&Node> {
+        self.nodes()
+            .find(|node| node.lifecycle.instance.as_deref() == Some(instance))
+    }
+
     /// Finds a network of containers.
     #[must_use]
     pub fn network(&self, id: &NetworkId) -> Option<&Network> {

@@ -13,8 +13,9 @@ use std::time::Duration;
 use crate::apply::{Outcome, apply};
 use crate::command::{Command, Proposal};
 use crate::model::{
-    Availability, Node, NodeId, NodeSpec, NodeState, PortMode, PortSpec, Protocol, ServiceId,
-    ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState, TaskStatus, Timestamp, Version,
+    Availability, Node, NodeId, NodeSpec, NodeState, Notice, NoticeKind, PortMode, PortSpec,
+    Protocol, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState, TaskStatus,
+    Timestamp, Version,
 };
 use crate::state::State;
 
@@ -234,6 +235,20 @@ impl World {
         spec.labels.insert(name.to_owned(), value.to_owned());
         let (id, expected) = (node.id.clone(), node.version);
         self.ok(Command::UpdateNode { id, expected, spec });
+    }
+
+    /// Announces a notice, or its end. Returns the node's availability afterwards.
+    pub(crate) fn notice(&mut self, number: u8, kind: Option<NoticeKind>) -> Availability {
+        let (id, notice) = (
+            node_id(number),
+            kind.map(|kind| Notice::new(kind, "its host goes away")),
+        );
+        self.propose(crate::notices::announced(
+            &self.state,
+            self.state.node(&id).unwrap(),
+            notice,
+        ));
+        self.state.node(&id).unwrap().spec.availability
     }
 
     /// The tasks that have not been told to stop and have not ended.

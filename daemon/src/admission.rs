@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use swarmlet_aws::{Client, ClusterName, Proof, Purpose};
 use swarmlet_core::model::{Availability, NodeDescription, Role};
 use swarmlet_proto::identity::{Identity, NewKey, new_key_and_csr};
 use swarmlet_proto::token::JoinToken;
@@ -23,10 +24,64 @@ const SIGN_DEADLINE: Duration = Duration::from_secs(15);
 
 /// The parameters of `join`.
 pub(crate) struct JoinOptions {
-    pub(crate) token: JoinToken,
+    pub(crate) credential: Credential,
     pub(crate) remotes: Vec<String>,
     pub(crate) advertise: String,
     pub(crate) availability: Availability,
+}
+
+/// How the node and the managers recognise each other.
+pub(crate) enum Credential {
+    Token(JoinToken),
+    /// The IAM role of this instance, and the digest of the root from the cluster's parameter.
+    Aws(ClusterName, [u8; 32]),
+}
+
+impl Credential {
+    fn root(&self) -> [u8; 32] {
+        match self {
+            Self::Token(token) => token.ca_digest,
+            Self::Aws(_, root) => *root,
+        }
+    }
+
+    pub(crate) fn aws_cluster(&self) -> Option<ClusterName> {
+        match self {
+            Self::Token(_) => None,
+            Self::Aws(name, _) => Some(name.clone()),
+        }
+    }
+
+    /// The secret, or the proof for a certificate request.
+    async fn present(&self, csr: &[u8]) -> Result<(String, Option<v1::AwsProof>)> {
+        let cluster = match self {
+            Self::Token(token) => return Ok((token.secret.to_string(), None)),
+            Self::Aws(name, _) => &name.to_string(),
+        };
+        let (client, _) =
+            Client::of_instance().context("the daemon finds no instance metadata service")?;
+        let Proof {
+            stamp,
+            key_id,
+            token,
+            signature,
+        } = client
+            .prove(Purpose {
+                cluster,
+                root: self.root(),
+                csr,
+            })
+            .await?;
+        Ok((
+            String::new(),
+            Some(v1::AwsProof {
+                stamp,
+                key_id,
+                token,
+                signature,
+            }),
+        ))
+    }
 }
 
 /// Result of joining.
@@ -95,15 +150,24 @@ async fn ask(
     }
     let tried = try_port(settings, own.ip()).await;
     tried.map_err(Failure::Final)?;
-    let channel = pinned_channel(address, options.token.ca_digest)
+    let channel = pinned_channel(address, options.credential.root())
         .await
         .map_err(|error| match error {
-            JoinError::WrongDigest { .. } => Failure::Final(error.into()),
+            // In the parameter, the address of a former manager may belong to a host of another cluster by now.
+            JoinError::WrongDigest { .. } if options.credential.aws_cluster().is_none() => {
+                Failure::Final(error.into())
+            }
             other => Failure::Elsewhere(other.into()),
         })?;
     let key = new_key_and_csr().map_err(|error| Failure::Final(error.into()))?;
+    let (secret, aws) = options
+        .credential
+        .present(&key.csr)
+        .await
+        .map_err(Failure::Final)?;
     let request = v1::JoinRequest {
-        secret: options.token.secret.to_string(),
+        secret,
+        aws,
         csr: key.csr.clone(),
         address: own.to_string(),
         availability: options.availability.to_string(),

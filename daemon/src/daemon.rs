@@ -24,7 +24,7 @@ use crate::settings::Settings;
 use crate::view::{Phase, Views};
 
 /// The error of `init` and `join` on a node that is in a cluster.
-const ACTIVE: &str = "This node is already part of a swarm. Use \"swarmlet leave\" to leave this \
+pub const ACTIVE: &str = "This node is already part of a swarm. Use \"swarmlet leave\" to leave this \
      swarm and join another one.";
 
 /// The error of `leave` on a node that is in no cluster.

@@ -3,10 +3,11 @@
 use swarmlet_core::model::Availability;
 
 use crate::balancer::Condition;
-use crate::view::Phase;
+use crate::view::{Phase, Views};
 
 /// `Ok` while the node can forward; otherwise every reason why it cannot.
-pub(crate) fn health(phase: &Phase) -> Result<(), Vec<String>> {
+pub(crate) fn health(views: &Views) -> Result<(), Vec<String>> {
+    let phase = views.now();
     let Some(active) = phase.active() else {
         return Err(vec![match phase {
             Phase::Starting => "the node is starting".to_owned(),
@@ -19,7 +20,8 @@ pub(crate) fn health(phase: &Phase) -> Result<(), Vec<String>> {
         .borrow()
         .spec
         .as_ref()
-        .map(|spec| spec.availability);
+        .map(|spec| spec.availability)
+        .filter(|_| !views.hides_drain());
     let condition = active.balancer.condition().borrow().clone();
     judge(availability, &condition, active.expelled())
 }

@@ -39,7 +39,7 @@ impl Pages for Node {
         let phase = self.0.now();
         match path {
             "/healthz" => {
-                let reasons = health(&phase).err().unwrap_or_default();
+                let reasons = health(&self.0).err().unwrap_or_default();
                 Some(Answer::health(&reasons, &warnings(&phase)))
             }
             "/metrics" => Some(Answer::metrics(&metrics::page(&phase).await)),

@@ -11,6 +11,7 @@ mod balancer;
 mod core_dump;
 mod daemon;
 mod denied;
+mod ec2;
 mod files;
 mod force_new_cluster;
 mod gate;
@@ -39,7 +40,7 @@ mod sysctl;
 mod view;
 
 pub use advertise::{advertise, is_own};
-pub use daemon::Mode;
+pub use daemon::{ACTIVE, Mode};
 pub use layout::{DEFAULT_DATA_DIR, Layout};
 pub use network::supports_networks;
 pub use record::{Leaving, NodeRecord, StoredRuntime, StoredSettings};

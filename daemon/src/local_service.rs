@@ -13,7 +13,7 @@ use swarmlet_proto::v1::local_server::{Local, LocalServer};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use crate::admission::JoinOptions;
+use crate::admission::{Credential, JoinOptions};
 use crate::balancer::Condition;
 use crate::daemon::{Daemon, INACTIVE};
 use crate::gate;
@@ -147,10 +147,7 @@ impl Local for LocalService {
     ) -> Result<Response<v1::LocalJoinResponse>, Status> {
         let request = request.into_inner();
         let options = JoinOptions {
-            token: request
-                .token
-                .parse()
-                .map_err(|error| Status::invalid_argument(format!("{error}")))?,
+            credential: credential(&request).map_err(Status::invalid_argument)?,
             remotes: request.remotes,
             advertise: request.advertise_addr,
             availability: availability(&request.availability)?,
@@ -172,6 +169,21 @@ impl Local for LocalService {
         spawned(async move { daemon.leave(how).await }).await?;
         Ok(Response::new(v1::LeaveResponse {}))
     }
+}
+
+fn credential(request: &v1::LocalJoinRequest) -> Result<Credential, String> {
+    let Some(name) = &request.aws_cluster else {
+        return request
+            .token
+            .parse()
+            .map(Credential::Token)
+            .map_err(|error| error.to_string());
+    };
+    let root = request.root_digest.as_slice().try_into();
+    Ok(Credential::Aws(
+        name.parse()?,
+        root.map_err(|_| "the digest of the root must have 32 bytes")?,
+    ))
 }
 
 /// The replication state of a manager.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
+use swarmlet_aws::ClusterName;
 use swarmlet_core::model::RuntimeKind;
 
 /// The saved state of a node.
@@ -24,6 +25,8 @@ pub struct NodeRecord {
     pub leaving: Option<Leaving>,
     /// Managers to contact first.
     pub managers: Vec<SocketAddr>,
+    /// The name in `join --aws NAME`.
+    pub aws_cluster: Option<ClusterName>,
     /// The runtime of the node's containers; never changes.
     pub runtime: StoredRuntime,
     /// The settings of the node's daemon or, if none runs, of the last one.
@@ -122,6 +125,7 @@ pub(crate) fn sample() -> NodeRecord {
         votes: true,
         incarnation: 0,
         leaving: None,
+        aws_cluster: None,
         managers: Vec::new(),
         runtime: StoredRuntime::Process,
         settings: StoredSettings::default(),

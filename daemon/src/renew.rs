@@ -100,7 +100,7 @@ async fn renew(layout: &Layout, identities: &IdentityStore, agent: &Agent) -> Re
 }
 
 /// The managers, in the order in which they are tried.
-fn candidates(session: Option<SocketAddr>, known: Vec<SocketAddr>) -> Vec<SocketAddr> {
+pub(crate) fn candidates(session: Option<SocketAddr>, known: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let others = known.into_iter().filter(|&known| Some(known) != session);
     session.into_iter().chain(others).collect()
 }

@@ -9,7 +9,6 @@
 //! off while it was demoted and promoted again, or if it was told to leave and the others removed
 //! it too late. It then becomes a manager again in the same way.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -157,28 +156,21 @@ async fn certified(layout: &Layout, active: &Active, role: Role) -> Result<(Iden
         // Checked first, because a manager's daemon cannot start without this port.
         drop(listen(record.settings.listen).await?);
     }
-    let mut managers: Vec<SocketAddr> = record.managers.clone();
-    managers.extend(active.agent.connected().borrow().manager);
-    if let Some(manager) = &active.manager {
-        let state = manager.state();
-        managers.extend(
-            state
-                .nodes()
-                .filter_map(|node| Some(node.manager.as_ref()?.address)),
-        );
-    }
-    managers.sort_unstable();
-    managers.dedup();
+    // The current managers come first: those that the node has joined may have been replaced long ago.
+    let mut managers = renew::candidates(
+        active.agent.connected().borrow().manager,
+        active.agent.managers(),
+    );
     managers.sort_by_key(|&address| address == record.advertise);
     let mut reason = anyhow::anyhow!("no manager is known");
     for manager in managers {
-        let asked = renew::ask(manager, &active.identities, Some(record.advertise)).await;
-        match asked.and_then(|renewed| read(renewed, &record, role)) {
+        match renew::ask(manager, &active.identities, Some(record.advertise)).await {
             // The managers' list was older than the node's manager.
-            Ok((_, now)) if now.raft_id.is_some() && now.raft_id == raft_id(active) => {
+            Ok(renewed) if role == Role::Manager && Some(renewed.raft_id) == raft_id(active) => {
                 bail!("the node is this manager already")
             }
-            Ok(certified) => return Ok(certified),
+            // The leader has answered, so other managers would say the same.
+            Ok(renewed) => return read(renewed, &record, role),
             Err(error) => reason = error.context(format!("the manager at {manager}")),
         }
     }
@@ -231,6 +223,7 @@ mod tests {
         NodeRecord {
             advertise: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
             external: false,
+            aws_cluster: None,
             raft_id,
             votes,
             incarnation: 0,

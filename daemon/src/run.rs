@@ -16,7 +16,7 @@ use crate::layout::Layout;
 use crate::settings::Settings;
 use crate::view::{Phase, Views};
 use crate::{
-    core_dump, denied, files, http, local_service, logging, pid_file, ports, role, sysctl,
+    core_dump, denied, ec2, files, http, local_service, logging, pid_file, ports, role, sysctl,
 };
 
 /// How long a daemon that `init` or `join` has started waits for their request. They send it as soon as
@@ -88,6 +88,7 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
             result.map_err(socket_failed)
         }
         () = pages => Ok(()),
+        () = ec2::run(&daemon.views, &daemon.layout) => Ok(()),
         result = live(&daemon) => result,
         result = terminated() => result,
     };

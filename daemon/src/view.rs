@@ -4,6 +4,7 @@
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use swarmlet_agent::Agent;
@@ -88,19 +89,39 @@ impl Phase {
 
 /// Stores the phase. Only the daemon writes it.
 #[derive(Clone)]
-pub(crate) struct Views(watch::Sender<Phase>);
+pub(crate) struct Views {
+    phase: watch::Sender<Phase>,
+    hides_drain: Arc<AtomicBool>,
+}
 
 impl Views {
     pub(crate) fn new(phase: Phase) -> Self {
-        Self(watch::Sender::new(phase))
+        Self {
+            phase: watch::Sender::new(phase),
+            hides_drain: Arc::default(),
+        }
+    }
+
+    /// Keeps the health page at 200 during a drain, because the load balancers know of it in another way. A Network Load
+    /// Balancer would reset the connections of an unhealthy target.
+    pub(crate) fn hide_drain(&self) {
+        self.hides_drain.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn show_drain(&self) {
+        self.hides_drain.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn hides_drain(&self) -> bool {
+        self.hides_drain.load(Ordering::Relaxed)
     }
 
     pub(crate) fn show(&self, phase: Phase) {
-        self.0.send_replace(phase);
+        self.phase.send_replace(phase);
     }
 
     pub(crate) fn now(&self) -> Phase {
-        self.0.borrow().clone()
+        self.phase.borrow().clone()
     }
 
     /// The phase after the current change of the node is complete, or the current phase if that
@@ -115,6 +136,6 @@ impl Views {
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Phase> {
-        self.0.subscribe()
+        self.phase.subscribe()
     }
 }

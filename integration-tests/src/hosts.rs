@@ -23,7 +23,7 @@ const PROGRAMS: [&str; 8] = [
 ];
 
 /// Address of the client. The addresses of the hosts start at 10.99.0.1.
-const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 254);
+pub const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 254);
 
 /// Hosts on one switch. Their indexes start at 0, their names and addresses at 1: `hosts[0]` is
 /// `host1` at 10.99.0.1.

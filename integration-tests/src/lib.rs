@@ -42,7 +42,7 @@ pub use command::Output;
 pub use dns::NameServer;
 pub use engine::Engine;
 pub use host::Host;
-pub use hosts::Hosts;
+pub use hosts::{CLIENT, Hosts};
 pub use image::{Image, WHOAMI_CHECK};
 pub use load::{Load, RunningLoad};
 pub use load_report::LoadReport;

@@ -35,13 +35,14 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 46] = [
+const RULES: [(&str, Callers); 49] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
     ("/swarmlet.v1.Control/CreateFile", Callers::Managers),
     ("/swarmlet.v1.Control/CreateNetwork", Callers::Managers),
     ("/swarmlet.v1.Control/CreateService", Callers::Managers),
+    ("/swarmlet.v1.Control/InspectCluster", Callers::Managers),
     ("/swarmlet.v1.Control/JoinToken", Callers::Managers),
     ("/swarmlet.v1.Control/ListCertificates", Callers::Managers),
     ("/swarmlet.v1.Control/ListFiles", Callers::Managers),
@@ -61,6 +62,7 @@ const RULES: [(&str, Callers); 46] = [
     ("/swarmlet.v1.Control/ResolveImage", Callers::Managers),
     ("/swarmlet.v1.Control/RollbackService", Callers::Managers),
     ("/swarmlet.v1.Control/SetAuthority", Callers::Managers),
+    ("/swarmlet.v1.Control/UpdateCluster", Callers::Managers),
     ("/swarmlet.v1.Control/UpdateNode", Callers::Managers),
     ("/swarmlet.v1.Control/UpdateService", Callers::Managers),
     ("/swarmlet.v1.Control/WatchService", Callers::Managers),
@@ -72,6 +74,7 @@ const RULES: [(&str, Callers); 46] = [
     ("/swarmlet.v1.Logs/AskAgents", Callers::Managers),
     ("/swarmlet.v1.Logs/PublishLogs", Callers::Nodes),
     ("/swarmlet.v1.Logs/ReadLogs", Callers::Managers),
+    ("/swarmlet.v1.Notices/Announce", Callers::Nodes),
     ("/swarmlet.v1.Peer/AddVoter", Callers::Managers),
     ("/swarmlet.v1.Peer/ReadVersion", Callers::Managers),
     ("/swarmlet.v1.Peer/RemoveVoter", Callers::Managers),
@@ -254,14 +257,14 @@ fn check_caller(path: &str, peer: Option<&PeerIdentity>, view: View<'_>) -> Resu
         // A manager that is being demoted keeps its vote until it is removed from the voters. Without this vote, the
         // remaining managers might lack the majority for the removal.
         Some(node) if path.starts_with(RAFT) && node.manager.is_some() => Ok(()),
+        // A replica that was offline does not know the managers that joined or were promoted meanwhile, and would never
+        // learn of them if it refused their messages. So while it follows no leader that its state knows, a valid
+        // certificate is enough for Raft calls. Once it follows a known leader, former managers are refused here, too.
+        _ if path.starts_with(RAFT) && !view.follows_known_leader => Ok(()),
         Some(node) if callers == Callers::Managers && node.spec.role != Role::Manager => {
             Err(not_manager())
         }
         Some(_) => Ok(()),
-        // A replica that was offline does not know the managers that joined meanwhile, and would never learn of them
-        // if it refused their messages. So while it follows no leader that its state knows, a valid certificate is
-        // enough for Raft calls. Once it follows a known leader, removed managers are refused here, too.
-        None if path.starts_with(RAFT) && !view.follows_known_leader => Ok(()),
         None if view.follows_known_leader => Err(Refusal::RemovedNode {
             node: peer.node.to_string(),
             incarnation: view.incarnation,

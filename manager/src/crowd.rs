@@ -29,6 +29,7 @@ pub(crate) fn crowd(count: u32) -> State {
         rebalance: None,
         addresses: Vec::new(),
         waiting: false,
+        scaling: None,
         removing: false,
     };
     let task = |number: u32| Task {

@@ -53,7 +53,8 @@ const LEADERLESS_WAIT: Duration = Duration::from_millis(100);
 
 /// Read-only calls. Without a leader, this manager answers them from its own replica, and marks the answer as
 /// possibly stale.
-const READS: [&str; 4] = [
+const READS: [&str; 5] = [
+    "/swarmlet.v1.Control/InspectCluster",
     "/swarmlet.v1.Control/ListCertificates",
     "/swarmlet.v1.Control/ListNodes",
     "/swarmlet.v1.Control/ListServices",
@@ -77,9 +78,10 @@ const VOTER_WAIT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Services that only the leader answers.
-const LEADER_ONLY: [&str; 4] = [
+const LEADER_ONLY: [&str; 5] = [
     "/swarmlet.v1.Ca/",
     "/swarmlet.v1.Control/",
+    "/swarmlet.v1.Notices/",
     "/swarmlet.v1.Peer/AddVoter",
     "/swarmlet.v1.Peer/RemoveVoter",
 ];

@@ -7,6 +7,8 @@
 //! - `dispatcher`: sends assignments and endpoint tables to agents and receives their reports
 //! - `ca`: admits nodes and signs their certificates
 //! - `acme`: orders the certificates of published names
+//! - `roles`, `notices` and `aws`: replace managers and hosts that go away
+//! - `autoscaler`: changes the number of tasks with their load
 //! - `control`: the API of the command line
 //! - `logs`: collects container logs from the agents, which show `tickets`
 //! - `events`: tells what happened to the cluster
@@ -22,6 +24,8 @@
 
 mod access;
 mod acme;
+mod autoscaler;
+mod aws;
 mod ca;
 mod consistency;
 mod control;
@@ -40,6 +44,7 @@ mod manager;
 mod managers;
 mod membership;
 mod node_report;
+mod notices;
 mod peer;
 mod propose;
 pub mod raft;

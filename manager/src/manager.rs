@@ -21,6 +21,7 @@ use swarmlet_proto::v1::dispatcher_server::DispatcherServer;
 use swarmlet_proto::v1::events_server::EventsServer;
 use swarmlet_proto::v1::exec_server::ExecServer;
 use swarmlet_proto::v1::logs_server::LogsServer;
+use swarmlet_proto::v1::notices_server::NoticesServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
 
 use crate::access::{self, Gate};
@@ -38,10 +39,11 @@ use crate::leader;
 use crate::leader::reports::Intake;
 use crate::leader::volatile::VolatileState;
 use crate::logs::{LogsService, MAX_MESSAGE_BYTES};
+use crate::notices::NoticesService;
 use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
-use crate::{acme, consistency, revocation, roles};
+use crate::{acme, autoscaler, aws, consistency, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
 const MAX_REPORT_BYTES: usize = 16 << 20;
@@ -181,6 +183,8 @@ impl Manager {
         let mut tasks = JoinSet::new();
         tasks.spawn(consistency::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(acme::run(raft.clone(), volatile.clone(), stop()));
+        tasks.spawn(autoscaler::run(raft.clone(), volatile.clone(), stop()));
+        tasks.spawn(aws::run(raft.clone(), stop()));
         tasks.spawn(leader::run(raft.clone(), volatile, features, stop()));
         tasks.spawn(feed::run(inner.feed.clone(), raft.clone(), stop()));
         tasks.spawn(collector::run(
@@ -220,6 +224,7 @@ impl Manager {
         let routes = Routes::new(inner.raft.service())
             .add_service(self.peer_server())
             .add_service(DispatcherServer::new(dispatcher))
+            .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
             .add_service(self.logs_server())
             .add_service(ExecServer::new(inner.exec.clone()))
             .add_service(self.events_server())

@@ -8,8 +8,8 @@ use tonic::Status;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    Availability, Cluster, ClusterId, ClusterSpec, JoinSecret, ManagerInfo, Node, NodeDescription,
-    NodeId, NodeSpec, NodeState, NodeStatus, Role, RootCa, Timestamp, Version,
+    Availability, Cluster, ClusterId, ClusterSpec, JoinSecret, Lifecycle, ManagerInfo, Node,
+    NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Role, RootCa, Timestamp, Version,
 };
 use swarmlet_proto::expelled;
 use swarmlet_proto::identity::{self, Identity};
@@ -262,5 +262,9 @@ fn first_node(config: &ManagerConfig, request: &BootstrapRequest, id: NodeId) ->
         port_problems: Vec::new(),
         problems: Vec::new(),
         superseded: false,
+        lifecycle: Lifecycle {
+            eligible: Some(true),
+            ..Lifecycle::default()
+        },
     }
 }

@@ -3,7 +3,7 @@
 //! Only the latest report of each thing is kept: a later report replaces an earlier one. So the memory for reports
 //! that wait for a leader is limited by the size of the cluster, however long they wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::net::IpAddr;
 use std::time::Instant;
@@ -31,7 +31,7 @@ const MAX_OBSERVED: usize = 100;
 const MAX_DESCRIPTION_BYTES: usize = CA_LIMIT_BYTES;
 
 /// New reports of one node. Any report counts as a heartbeat, even an empty one.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct NodeReport {
     /// The node's description, sent at the start of a session.
     pub(crate) description: Option<NodeDescription>,
@@ -50,6 +50,8 @@ pub(crate) struct NodeReport {
     pub(crate) speaker: Option<Speaker>,
     /// What the host uses, for people.
     pub(crate) host: Option<v1::HostUse>,
+    /// What the tasks of autoscaled services use.
+    pub(crate) cpu: Option<v1::CpuReport>,
 }
 
 /// An agent process.
@@ -117,6 +119,9 @@ impl NodeReport {
         if later.speaker.is_some() {
             self.speaker = later.speaker;
         }
+        if later.cpu.is_some() {
+            self.cpu = later.cpu;
+        }
         if later.host.is_some() {
             self.host = later.host;
         }
@@ -143,6 +148,21 @@ pub(crate) fn statuses(
         statuses.insert(task, status);
     }
     statuses
+}
+
+/// Keeps one value for each of the node's tasks whose service is autoscaled.
+pub(crate) fn cpu(state: &State, node: &NodeId, mut report: v1::CpuReport) -> v1::CpuReport {
+    let is_scaled = |service| {
+        state
+            .service(service)
+            .is_some_and(|service| service.spec.autoscale.is_some())
+    };
+    let tasks = state.tasks_on(node).filter(|task| is_scaled(&task.service));
+    let mut wanted: BTreeSet<_> = tasks.map(|task| task.id.as_str()).collect();
+    report
+        .tasks
+        .retain(|one| wanted.remove(one.task_id.as_str()));
+    report
 }
 
 /// Decodes a node's description.
@@ -251,6 +271,7 @@ pub(crate) fn encode(batch: &Batch, now: Timestamp) -> v1::ReportRequest {
             leaving: report.leaving,
             speaker: report.speaker.map(Into::into),
             host: report.host,
+            cpu: report.cpu.clone(),
         }
     });
     v1::ReportRequest {
@@ -297,6 +318,7 @@ pub(crate) fn decode(
             .and_then(|bytes| message(reader, &bytes))
             .map(|read| Seen::now(reader.observation(read)));
         report.host = encoded.host;
+        report.cpu = encoded.cpu;
         // The sender measured against its own clock.
         report.clock_ahead_ms = encoded
             .clock_ahead_ms

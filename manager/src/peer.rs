@@ -14,7 +14,7 @@ use swarmlet_proto::v1::peer_server::Peer;
 use crate::leader::reports::Intake;
 use crate::node_report;
 use crate::raft::Raft;
-use crate::{clock, propose, status};
+use crate::{clock, propose, roles, status};
 
 /// The service. `Report` and `ReadVersion` are sent to the leader, and any other manager refuses them. Changes of the
 /// voters are forwarded to the leader.
@@ -68,8 +68,7 @@ impl Peer for PeerService {
         let manager = node.manager.as_ref().ok_or_else(|| {
             Status::failed_precondition(format!("node {id} has not joined as a manager"))
         })?;
-        let added = self.raft.add_voter(manager.raft_id, manager.address).await;
-        added.map_err(|error| status::of_members(&error))?;
+        roles::give_vote(&self.raft, node, manager).await?;
         tracing::info!(node = %id, raft_id = manager.raft_id, "manager added to the voters");
         Ok(Response::new(v1::AddVoterResponse {}))
     }

@@ -1,4 +1,4 @@
-//! Removes managers that are being demoted from the voters.
+//! Carries out changes of roles: those of users, and those of [`swarmlet_core::seats`].
 //!
 //! ```text
 //! role: worker ──► removed from the voters ──► no manager in the state ──► worker certificate
@@ -12,13 +12,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{ManagerInfo, NodeId, Role};
+use swarmlet_core::model::{ManagerInfo, Node, NodeId, Role};
+use swarmlet_core::seats::Seats;
 use swarmlet_core::state::State;
 
-use crate::propose;
 use crate::raft::{MembersError, ProposeError, Raft};
+use crate::{leader, propose, status};
 
 /// Pause after a failed attempt, for instance because too few managers answer or an election is running.
 const RETRY: Duration = Duration::from_secs(1);
@@ -37,7 +39,14 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
                         sleep(RETRY).await;
                     }
                 }
+                None if leads && seats(&raft, &state).next().is_some() => {
+                    if !fill_seats(&raft).await.is_ok_and(|accepted| accepted > 0) {
+                        sleep(RETRY).await;
+                    }
+                }
                 None => tokio::select! {
+                    // Neither the time nor the voters are part of the state.
+                    () = sleep(RETRY), if leads => {}
                     changed = states.changed() => if changed.is_err() { return },
                     changed = leadership.changed() => if changed.is_err() { return },
                 },
@@ -47,6 +56,53 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = work => {}
+    }
+}
+
+fn seats<'a>(raft: &Raft, state: &'a State) -> Seats<'a> {
+    Seats {
+        state,
+        voters: raft.voters().into_keys().collect(),
+        leader: raft.raft_id(),
+        now: raft.now(),
+    }
+}
+
+/// Decides again on a state that includes the last leader's decisions.
+async fn fill_seats(raft: &Raft) -> Result<usize, ProposeError> {
+    let state = raft.linearizable().await?;
+    leader::propose(raft, &state, Vec::from_iter(seats(raft, &state).next())).await
+}
+
+/// Makes a new manager a voter, in place of another one if all seats are taken.
+pub(crate) async fn give_vote(
+    raft: &Raft,
+    node: &Node,
+    manager: &ManagerInfo,
+) -> Result<(), Status> {
+    let replaced = || {
+        let state = raft.state();
+        let (old, demotion) = seats(raft, &state).replaced_by(node)?;
+        // The demotion comes first, because a manager that has lost its vote receives no further entries.
+        Some((old, async move {
+            match leader::propose(raft, &state, vec![demotion]).await? {
+                0 => Err(MembersError::InProgress),
+                _ => Ok(()),
+            }
+        }))
+    };
+    let is_wanted =
+        |node: &Node| node.spec.role == Role::Manager && node.manager.as_ref() == Some(manager);
+    let mut states = raft.watch_state();
+    tokio::select! {
+        biased;
+        // A learner that has died would otherwise block all other changes of the voters for a minute.
+        _ = states.wait_for(|state| !state.node(&node.id).is_some_and(is_wanted)) => {
+            Err(Status::aborted(format!("node {} was demoted or removed meanwhile", node.id)))
+        }
+        added = raft.replace_voter(manager.raft_id, manager.address, replaced) => {
+            added.map_err(|error| status::of_members(&error))
+        }
     }
 }
 
@@ -80,7 +136,7 @@ async fn withdraw(raft: &Raft, node: &NodeId, manager: &ManagerInfo) -> bool {
             true
         }
         Err(refused) => {
-            tracing::debug!(%node, reason = %tonic::Status::from(refused).message(), "the demotion will be completed later");
+            tracing::debug!(%node, reason = %Status::from(refused).message(), "the demotion will be completed later");
             false
         }
     }

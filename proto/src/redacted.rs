@@ -15,6 +15,7 @@ macro_rules! redacted {
 }
 
 redacted!(
+    AwsProof,
     FileContent,
     ExecInput,
     ExecStart,

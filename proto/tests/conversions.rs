@@ -65,10 +65,14 @@ const fn variants() -> usize {
             | Command::StartRebalance { .. }
             | Command::EndRebalance { .. }
             | Command::MoveTask { .. }
+            | Command::SetRole { .. }
+            | Command::SetNotice { .. }
+            | Command::SetInstance { .. }
+            | Command::Autoscale { .. }
             | Command::KeepTask { .. } => {}
         }
     }
-    39
+    43
 }
 
 #[test]

@@ -9,25 +9,28 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 12] = [
+const ALLOWED: [(&str, &[&str]); 15] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &[]),
-    ("manager", &["core", "proto"]),
+    ("http-client", &[]),
+    ("aws/fake", &[]),
+    ("aws", &["core", "http-client", "aws-fake"]),
+    ("manager", &["core", "proto", "aws", "http-client"]),
     ("registry", &["core"]),
-    ("agent", &["core", "proto", "registry"]),
+    ("agent", &["core", "proto", "registry", "aws"]),
     ("lb", &[]),
     ("bpf", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
     (
         "daemon",
-        &["core", "proto", "manager", "agent", "lb", "network"],
+        &["core", "proto", "manager", "agent", "lb", "network", "aws"],
     ),
     ("compose", &["core"]),
     (
         "cli",
         &[
-            "core", "proto", "agent", "lb", "network", "daemon", "compose", "registry",
+            "core", "proto", "agent", "lb", "network", "daemon", "compose", "registry", "aws",
         ],
     ),
 ];

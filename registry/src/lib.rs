@@ -108,6 +108,17 @@ pub async fn credentials(dir: &Path, image: &str) -> Result<Option<RegistryAuth>
     }
 }
 
+/// Credentials from another source, in the form that engines read.
+#[must_use]
+pub fn login(registry: &str, user: &str, password: String) -> RegistryAuth {
+    encode(&Credentials {
+        username: user.to_owned(),
+        password,
+        identitytoken: String::new(),
+        serveraddress: registry.to_owned(),
+    })
+}
+
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
 struct Config {

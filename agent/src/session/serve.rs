@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use swarmlet_core::autoscale;
+use swarmlet_core::model::RuntimeKind;
 use swarmlet_proto::{clock, v1};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
@@ -11,6 +14,8 @@ use super::Session;
 use super::link::{Link, SessionError, part};
 use crate::host_use::Meter;
 use crate::routing::SinkReport;
+use crate::task_use::Readings;
+use crate::worker::Outbox;
 
 /// How long statuses are collected before they are sent. They come in bursts, and each batch costs the leader a log
 /// entry.
@@ -113,6 +118,34 @@ pub(super) async fn send_heartbeats(
         if let Err(error) = link.send(v1::agent_message::Kind::Heartbeat(beat)).await {
             return error;
         }
+    }
+}
+
+/// Sends the CPU use of the tasks until the node leaves.
+pub(super) async fn send_cpu(
+    link: &Link,
+    runtime: RuntimeKind,
+    statuses: watch::Receiver<Outbox>,
+    farewell: &CancellationToken,
+) -> SessionError {
+    let mut last = Readings::default();
+    loop {
+        let running = statuses.borrow().running();
+        // Without readings there is no report, and the leader changes nothing.
+        let now = tokio::task::spawn_blocking(move || Readings::take(runtime, running))
+            .await
+            .unwrap_or_default();
+        let tasks = now.since(&last);
+        last = now;
+        if !tasks.is_empty()
+            && !farewell.is_cancelled()
+            && let Err(error) = link
+                .send(v1::agent_message::Kind::Cpu(v1::CpuReport { tasks }))
+                .await
+        {
+            return error;
+        }
+        tokio::time::sleep(autoscale::INTERVAL).await;
     }
 }
 

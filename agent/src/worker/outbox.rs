@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use swarmlet_core::model::{TaskId, TaskStatus};
+use swarmlet_core::model::{ContainerStatus, TaskId, TaskStatus};
 use tokio::sync::watch;
 
 /// The latest statuses, each with the number of its change.
@@ -25,6 +25,15 @@ impl Outbox {
             .map(|(task, (_, status))| (task.clone(), status.clone()))
             .collect();
         (news, self.latest)
+    }
+
+    /// The containers that have a process.
+    pub(crate) fn running(&self) -> Vec<(TaskId, ContainerStatus)> {
+        let all = self
+            .statuses
+            .iter()
+            .filter_map(|(task, (_, status))| Some((task.clone(), status.container.clone()?)));
+        all.filter(|(_, container)| container.pid != 0).collect()
     }
 
     fn put(&mut self, task: &TaskId, status: &TaskStatus) {

@@ -1,7 +1,37 @@
-//! `join-token`.
+//! `cluster` and `join-token`.
 
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use swarmlet_core::model::Role;
+
+/// `swarmlet cluster`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Show the settings as JSON
+    Inspect,
+    /// Change settings
+    Update(ClusterUpdateArgs),
+}
+
+/// `cluster update`.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub(crate) struct ClusterUpdateArgs {
+    /// Number of managers that the leader keeps in different zones: 1, 3, 5 or 7; 0 to choose them by hand
+    #[arg(long, value_name = "N")]
+    pub(crate) managers: Option<u32>,
+    /// Number of ended tasks to keep for each slot
+    #[arg(long, value_name = "N")]
+    pub(crate) task_history_limit: Option<u32>,
+    /// Let EC2 instances with this IAM role join, and become managers
+    #[arg(long, value_name = "NAME")]
+    pub(crate) manager_role_add: Vec<String>,
+    /// Let EC2 instances with this IAM role join as workers
+    #[arg(long, value_name = "NAME")]
+    pub(crate) worker_role_add: Vec<String>,
+    /// Remove an IAM role; nodes that have joined stay
+    #[arg(long, value_name = "NAME")]
+    pub(crate) role_rm: Vec<String>,
+}
 
 /// `swarmlet join-token`.
 #[derive(Debug, Args)]

@@ -35,7 +35,7 @@ use crate::remote::{SocketFrom, SshHost, Target};
 
 pub(crate) use certificate::{AuthorityArgs, CertificateCommand, RenewArgs};
 pub(crate) use check::CheckFlags;
-pub(crate) use cluster::{JoinTokenArgs, RoleArg};
+pub(crate) use cluster::{ClusterCommand, JoinTokenArgs, RoleArg};
 pub(crate) use engine::{EngineEditFlags, EngineFlags, NewEngineFlags};
 pub(crate) use events::EventsArgs;
 pub(crate) use exec::ExecArgs;
@@ -110,6 +110,15 @@ pub(crate) struct Global {
         help_heading = "Global options"
     )]
     pub(crate) hosts: Vec<SshHost>,
+    /// Reach the cluster through AWS Systems Manager; only for `service update --image` and --image-definitions
+    #[cfg(target_os = "linux")]
+    #[arg(
+        long,
+        value_name = "ssm:CLUSTER",
+        conflicts_with = "hosts",
+        help_heading = "Global options"
+    )]
+    pub(crate) via: Option<String>,
     /// Not an argument: how the socket was chosen.
     #[arg(skip)]
     pub(crate) socket_from: SocketFrom,
@@ -154,6 +163,9 @@ pub(crate) enum Command {
     /// Manage the hosts that commands connect to by default
     #[command(subcommand)]
     Context(ContextCommand),
+    /// Show or change the cluster's settings
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),

@@ -16,6 +16,12 @@ pub(crate) struct ServiceFlags {
     /// Number of tasks; for a replicated-job, the number of tasks that must complete [default: 1]
     #[arg(long, value_name = "N")]
     pub(crate) replicas: Option<u32>,
+    /// Let the cluster choose the number of tasks in this range, by their CPU use: 2..10
+    #[arg(long, value_name = "MIN..MAX", value_parser = crate::values::autoscale)]
+    pub(crate) autoscale: Option<swarmlet_core::model::Autoscale>,
+    /// Average CPU use to aim for, in percent of --reserve-cpu, or else of --limit-cpu, or else of one CPU [default: 60]
+    #[arg(long, value_name = "PERCENT")]
+    pub(crate) autoscale_cpu: Option<u32>,
     /// Maximum number of tasks of a replicated-job that run at the same time, 0 for all [default:
     /// all]
     #[arg(long, value_name = "N")]

@@ -172,6 +172,12 @@ pub(crate) struct ServiceUpdateArgs {
     /// Image of the tasks
     #[arg(long)]
     pub(crate) image: Option<String>,
+    /// Update the services in a file of AWS CodePipeline, in order, until one fails: [{"name": …, "imageUri": …}]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["image", "service", "rollback", "check_version"])]
+    pub(crate) image_definitions: Option<std::path::PathBuf>,
+    /// Turn autoscaling off; the number of tasks stays
+    #[arg(long, conflicts_with_all = ["autoscale", "autoscale_cpu"])]
+    pub(crate) no_autoscale: bool,
     /// Arguments for the image; split at spaces as a shell does
     #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
     pub(crate) args: Option<String>,
@@ -262,8 +268,8 @@ pub(crate) struct ServiceUpdateArgs {
     #[command(flatten)]
     pub(crate) flags: ServiceFlags,
     /// Id, id prefix or name
-    #[arg(value_name = "SERVICE")]
-    pub(crate) service: String,
+    #[arg(value_name = "SERVICE", required_unless_present = "image_definitions")]
+    pub(crate) service: Option<String>,
 }
 
 /// `service rollback`.

@@ -1,13 +1,42 @@
-//! `join-token`, `info`.
+//! `cluster`, `join-token`, `info`.
 
 use anyhow::Result;
 use serde::Serialize;
-use swarmlet_core::model::Role;
+use swarmlet_core::model::{ClusterSpec, Role, Timestamp};
 use swarmlet_proto::v1;
 
-use crate::args::{Format, InfoArgs, JoinTokenArgs};
-use crate::client::{Client, call};
+use crate::args::{ClusterCommand, Format, InfoArgs, JoinTokenArgs};
+use crate::client::{Client, call, missing, read};
 use crate::output::{Row, Style, list, print};
+
+/// Shows or changes the cluster's settings.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> {
+    let ClusterCommand::Update(args) = command else {
+        let found = call(
+            client
+                .control()
+                .inspect_cluster(v1::InspectClusterRequest {}),
+        )
+        .await?;
+        let spec: ClusterSpec = read(found.spec.ok_or_else(|| missing("settings"))?)?;
+        let created = Timestamp(found.created_at_ms);
+        let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Spec": spec});
+        return Ok(print(&format!("{shown:#}\n"))?);
+    };
+    let request = v1::UpdateClusterRequest {
+        expected: 0,
+        managers: args.managers,
+        task_history_limit: args.task_history_limit,
+        add_manager_roles: args.manager_role_add,
+        add_worker_roles: args.worker_role_add,
+        remove_roles: args.role_rm,
+    };
+    call(client.control().update_cluster(request)).await?;
+    Ok(print("Cluster updated.\n")?)
+}
 
 /// Shows or rotates a join token.
 ///

@@ -11,6 +11,7 @@ pub(crate) mod down;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
+pub(crate) mod image_definitions;
 pub(crate) mod lb;
 pub(crate) mod logs;
 pub(crate) mod network;

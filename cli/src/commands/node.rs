@@ -69,6 +69,11 @@ async fn ls(args: &NodeLsArgs, client: &Client) -> Result<()> {
         for problem in nodes.iter().flat_map(|(node, _)| node_problems(node)) {
             eprintln!("WARNING: {problem}");
         }
+        for (node, _) in &nodes {
+            if let Some(notice) = &node.lifecycle.notice {
+                eprintln!("NOTICE: {}: {notice}", node.description.hostname);
+            }
+        }
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use crate::args::{
     ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
 };
 use crate::client::{Client, call};
-use crate::output::{Style, list, pretty_service, print, service_rows};
+use crate::output::{Style, autoscaling, list, pretty_service, print, service_rows};
 use crate::progress::{self, Outcome, Wait};
 
 /// Runs a `service` command.
@@ -102,6 +102,11 @@ pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
                 .retain(|problem| published.contains(&problem.port));
         }
         warn_of_ports(others.iter());
+        for service in &services {
+            if let Some(text) = autoscaling(service, now()) {
+                eprintln!("Autoscaling {}: {text}", service.spec.name);
+            }
+        }
     }
     failures.result()
 }

@@ -2,15 +2,15 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use swarmlet_core::edit::ServiceEdit;
-use swarmlet_core::model::{ServiceId, Timestamp, Version};
+use swarmlet_core::model::{ImageReference, ServiceId, Timestamp, Version};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::{certificate, plan, registry_auth, warn};
-use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs};
+use super::{certificate, image_definitions, plan, registry_auth, warn};
+use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};
 use crate::output::print;
 use crate::progress::{self, Outcome, Since, Wait};
@@ -21,8 +21,8 @@ use crate::spec::edit;
 /// # Errors
 /// An error for the user, also if the update was paused or rolled back.
 pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<ExitCode> {
-    let mut edit = edit(args)?;
-    if args.rollback {
+    let edit = edit(args)?;
+    if let (true, Some(service)) = (args.rollback, &args.service) {
         if edit != ServiceEdit::default() {
             bail!("other flags may not be combined with --rollback");
         }
@@ -30,50 +30,116 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
             plan: args.flags.plan.clone(),
             check_version: args.check_version,
             wait: args.flags.wait.clone(),
-            service: args.service.clone(),
+            service: service.clone(),
         };
         return rollback(&args, client).await;
     }
+    let mut planned = Vec::new();
+    for (service, image) in image_definitions::updates(args)? {
+        let mut edit = edit.clone();
+        edit.set.image = image;
+        let request = request(service, edit.clone(), args, client).await?;
+        if args.flags.plan.dry_run {
+            planned.push(Change::UpdateService(request));
+        } else if send(request, &edit, &args.flags.wait, client).await?
+            == Some(Outcome::Interrupted)
+        {
+            ensure!(
+                args.image_definitions.is_none(),
+                "interrupted: the later services of the file were not updated"
+            );
+        }
+    }
+    match args.flags.plan.dry_run {
+        true => plan::show(planned, &args.flags.plan, client).await,
+        false => Ok(ExitCode::SUCCESS),
+    }
+}
+
+async fn request(
+    service: String,
+    mut edit: ServiceEdit,
+    args: &ServiceUpdateArgs,
+    client: &Client,
+) -> Result<v1::UpdateServiceRequest> {
     if args.flags.images.with_registry_auth {
-        let image = match &args.image {
+        let image = match &edit.set.image {
             Some(image) => image.clone(),
-            None => client.service(&args.service).await?.spec.task.containers[0]
+            None => client.service(&service).await?.spec.task.containers[0]
                 .image
                 .clone(),
         };
         edit.set.registry_auth = registry_auth::read(&image).await?;
     }
-    let request = v1::UpdateServiceRequest {
-        id: args.service.clone(),
+    Ok(v1::UpdateServiceRequest {
+        id: service,
         expected: args.check_version.unwrap_or(0),
         change: Some(Asked::Edit((&edit).into())),
         // If no new image is given, the old one keeps its digest, even if its tag now points to
         // another image.
-        images: match &args.image {
+        images: match &edit.set.image {
             Some(image) => registry_auth::query(image, &args.flags.images).await,
             None => None,
         },
-    };
-    if args.flags.plan.dry_run {
-        let change = Change::UpdateService(request);
-        return plan::show(vec![change], &args.flags.plan, client).await;
-    }
+    })
+}
+
+/// Returns `None` with `--detach`.
+async fn send(
+    request: v1::UpdateServiceRequest,
+    edit: &ServiceEdit,
+    wait: &WaitFlags,
+    client: &Client,
+) -> Result<Option<Outcome>> {
+    let name = request.id.clone();
     let answer = call(client.control().update_service(request)).await?;
     warn(&answer.warnings);
-    print(&format!("{}\n", args.service))?;
-    if !args.flags.wait.detach {
-        let id = ServiceId::parse(&answer.id)?;
-        let since = Since {
-            version: Version(answer.version),
-            earlier_update: answer.earlier_update_ms.map(Timestamp),
-        };
-        let outcome = progress::follow(client, &id, since, Wait::Update, &args.flags.wait).await?;
-        if outcome == Outcome::Converged && edit.add.ports.iter().any(|port| port.tls.is_some()) {
-            let spec = client.service(&answer.id).await?.spec;
-            certificate::follow(&spec, &args.flags.wait, client).await?;
+    print(&format!("{name}\n"))?;
+    if wait.detach {
+        return Ok(None);
+    }
+    let since = Since {
+        version: Version(answer.version),
+        earlier_update: answer.earlier_update_ms.map(Timestamp),
+    };
+    let outcome = progress::follow(
+        client,
+        &ServiceId::parse(&answer.id)?,
+        since,
+        Wait::Update,
+        wait,
+    )
+    .await?;
+    let has_tls = edit.add.ports.iter().any(|port| port.tls.is_some());
+    if outcome == Outcome::Converged && (has_tls || edit.set.image.is_some()) {
+        let spec = client.service(&answer.id).await?.spec;
+        let running = &spec.task.containers[0].image;
+        if let Some(wanted) = edit
+            .set
+            .image
+            .as_ref()
+            .filter(|wanted| !is_image(running, wanted))
+        {
+            bail!(
+                "another update has replaced this one: service {name} runs {running}, not {wanted}"
+            );
+        }
+        if has_tls {
+            certificate::follow(&spec, wait, client).await?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(Some(outcome))
+}
+
+/// Whether a service's image is the wanted one, to which the leader may have added a tag and a digest.
+fn is_image(running: &str, wanted: &str) -> bool {
+    match (
+        running.parse::<ImageReference>(),
+        wanted.parse::<ImageReference>(),
+    ) {
+        (Ok(running), Ok(wanted)) => running == wanted || running.unpinned() == wanted.tagged(),
+        _ => running == wanted,
+    }
 }
 
 /// Restores the previous version and shows the progress.
@@ -97,4 +163,24 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
         progress::follow(client, &id, since, Wait::Rollback, &args.wait).await?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_recognised_with_its_digest() {
+        let [running, other] =
+            ["a", "b"].map(|digit| format!("web:latest@sha256:{}", digit.repeat(64)));
+        let found = [
+            "web",
+            "docker.io/library/web:latest",
+            &running,
+            "web:2",
+            &other,
+        ]
+        .map(|wanted| is_image(&running, wanted));
+        assert_eq!(found, [true, true, true, false, false]);
+    }
 }

@@ -19,7 +19,7 @@ use crate::output::print;
 
 /// Deadline for `join`: several addresses may each take seconds to time out, and a new manager must
 /// catch up before it counts. The daemon tries this for two minutes, and then undoes the join.
-const JOIN_DEADLINE: Duration = Duration::from_secs(200);
+pub(super) const JOIN_DEADLINE: Duration = Duration::from_secs(200);
 
 /// Deadline for `leave`: every task of the node may use its full grace period.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(180);
@@ -40,6 +40,7 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
         task_history_limit: args.task_history_limit,
         node_replace_delay: args.node_replace_delay,
         address_pool: args.default_addr_pool,
+        managers: args.managers,
         ..ClusterSpec::default()
     };
     let request = v1::InitRequest {
@@ -165,6 +166,7 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
         remotes: args.remotes,
         advertise_addr: args.advertise_addr.unwrap_or_default(),
         availability: Availability::from(args.availability).to_string(),
+        ..v1::LocalJoinRequest::default()
     };
     let answer = call_within(JOIN_DEADLINE, client.local().join(request)).await;
     let answer = undo_start(answer, started, &client, socket).await?;
@@ -191,10 +193,19 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
 /// # Errors
 /// An error for the user.
 pub(crate) async fn leave(args: &LeaveArgs, client: &Client, socket: &Path) -> Result<()> {
-    let pid = client.info().await.map(|info| info.pid)?;
-    let request = v1::LeaveRequest { force: args.force };
+    request_leave(v1::LeaveRequest { force: args.force }, client, socket).await?;
+    print("Node left the swarm.\n")?;
+    Ok(())
+}
+
+/// Also waits for the end of a daemon that ends with its node.
+pub(super) async fn request_leave(
+    request: v1::LeaveRequest,
+    client: &Client,
+    socket: &Path,
+) -> Result<()> {
+    let pid = client.info().await?.pid;
     call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
     start::wait_for_end(socket, pid).await;
-    print("Node left the swarm.\n")?;
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! Only this module and its arguments use the daemon, the agent and the running balancer. The rest of
 //! the crate is a client, which also compiles for macOS.
 
+pub(crate) mod aws;
 mod demo;
 mod dial_stdio;
 pub(crate) mod doctor;
@@ -36,7 +37,10 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
     let socket = &target.socket;
     match command {
         HostCommand::Init(args) => one_thread()?.block_on(membership::init(*args, socket))?,
-        HostCommand::Join(args) => one_thread()?.block_on(membership::join(*args, socket))?,
+        HostCommand::Join(args) => match &args.aws {
+            Some(name) => one_thread()?.block_on(aws::join::run(name, &args, socket))?,
+            None => one_thread()?.block_on(membership::join(*args, socket))?,
+        },
         HostCommand::Leave(args) => one_thread()?.block_on(async {
             membership::leave(&args, &Client::connect(socket).await?, socket).await
         })?,

@@ -23,6 +23,8 @@ pub(crate) struct NodeRow {
     /// Descriptions of the node's problems. The table has no room for them, so `node ls` prints
     /// them below it.
     problems: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    notice: Option<String>,
 }
 
 impl Row for NodeRow {
@@ -73,6 +75,7 @@ pub(crate) fn node_rows(nodes: &[(Node, String)], own: Option<&NodeId>) -> Vec<N
             availability: title(&node.spec.availability.to_string()),
             manager_status: title(manager_status),
             engine_version: engine(node),
+            notice: node.lifecycle.notice.as_ref().map(ToString::to_string),
             problems: problems(node)
                 .map(|(what, remedy)| format!("{what}; {remedy}"))
                 .collect(),
@@ -115,6 +118,12 @@ pub(crate) fn pretty_node(node: &Node, manager_status: &str, now: Timestamp) -> 
         }
     }
     line("Hostname:", &description.hostname);
+    if let Some(instance) = &node.lifecycle.instance {
+        line("Instance:", instance);
+    }
+    if let Some(notice) = &node.lifecycle.notice {
+        line("Notice:", &notice.to_string());
+    }
     line(
         "Joined:",
         &format!("{} ago", ago(now.since(node.created_at))),

@@ -61,6 +61,7 @@ pub(crate) fn node(number: u128, hostname: &str, role: Role) -> Node {
         port_problems: Vec::new(),
         problems: Vec::new(),
         superseded: false,
+        lifecycle: Default::default(),
     }
 }
 
@@ -99,6 +100,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         rebalance: None,
         addresses: Vec::new(),
         waiting: false,
+        scaling: None,
         removing: false,
     }
 }

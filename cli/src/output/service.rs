@@ -102,6 +102,22 @@ fn check_line(check: &Check) -> String {
     )
 }
 
+/// The settings of autoscaling, and the reason for the present number of tasks.
+pub(crate) fn autoscaling(service: &Service, now: Timestamp) -> Option<String> {
+    let settings = service.spec.autoscale?;
+    Some(match &service.scaling {
+        _ if swarmlet_core::autoscale::is_suspended(service) => {
+            format!("{settings}; suspended until the update is complete")
+        }
+        Some(last) => format!(
+            "{settings}; {} ago {}",
+            ago(now.since(last.at)).to_lowercase(),
+            last.reason
+        ),
+        None => settings.to_string(),
+    })
+}
+
 fn mode_lines(mode: ServiceMode) -> Vec<(&'static str, String)> {
     // Formats `replicated-job` as `Replicated Job`.
     let kind = mode.kind().to_string();
@@ -261,6 +277,9 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
     }
     for (name, value) in mode_lines(spec.mode) {
         line(name, &value);
+    }
+    if let Some(text) = autoscaling(service, now) {
+        line(" Autoscale:", &text);
     }
     if let Some(status) = &service.update_status {
         let ago = |at: Timestamp| format!("{} ago", ago(now.since(at)));

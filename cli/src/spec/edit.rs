@@ -49,6 +49,7 @@ pub(crate) fn edit(args: &ServiceUpdateArgs) -> Result<ServiceEdit> {
         },
         set: ServiceSettings {
             image: args.image.clone(),
+            no_autoscale: args.no_autoscale,
             args: args.args.as_deref().map(words).transpose()?,
             ..settings(&args.flags)?
         },

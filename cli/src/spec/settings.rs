@@ -39,6 +39,8 @@ pub(super) fn settings(flags: &ServiceFlags) -> Result<ServiceSettings> {
     Ok(ServiceSettings {
         entrypoint: flags.entrypoint.as_deref().map(words).transpose()?,
         replicas: flags.replicas,
+        autoscale: flags.autoscale,
+        autoscale_cpu: flags.autoscale_cpu,
         max_concurrent: flags.max_concurrent,
         limits: ResourceSettings {
             nano_cpus: flags.limit_cpu,

@@ -1,5 +1,6 @@
 //! Parsers for the values of flags. Values that Compose files have, too, are parsed by the same functions.
 
+mod autoscale;
 mod csv;
 mod environment;
 mod file;
@@ -12,6 +13,7 @@ mod port;
 mod since;
 mod span;
 
+pub(crate) use autoscale::autoscale;
 pub(crate) use environment::{env_file, env_variable, key_value};
 pub(crate) use file::file_reference;
 pub(crate) use gpus::{Gpus, gpus};

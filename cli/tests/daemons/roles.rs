@@ -188,3 +188,41 @@ fn what_would_cost_the_quorum_is_refused() {
     cluster.ok(0, &["node", "update", "--role=worker", "host3"]);
     wait_for_managers(&cluster, 0, &["host1", "host2"]);
 }
+
+#[test]
+fn the_leader_keeps_the_number_of_managers_with_eligible_nodes_only() {
+    let cluster = Cluster::new(5);
+    cluster.ok(0, &["init", "--managers=3"]);
+    cluster.join(1, "manager");
+    cluster.join(2, "manager");
+    cluster.join(3, "worker");
+    let token = cluster.ok(0, &["join-token", "-q", "manager"]).stdout;
+    let joined = cluster.ok(4, &["join", "--token", token.trim(), &cluster.address(0)]);
+    assert_eq!(joined.stdout, "This node joined a swarm as a worker.\n");
+    cluster.ok(0, &["node", "demote", "host2"]);
+    wait_for_managers(&cluster, 0, &["host1", "host3", "host5"]);
+    let log = std::fs::read_to_string(cluster.data(0).join("daemon.log")).unwrap();
+    assert!(log.contains("the cluster has 2 of 3 managers"), "{log}");
+
+    assert!(
+        cluster
+            .fails(0, 1, &["cluster", "update", "--managers=2"])
+            .contains("expected 1, 3, 5 or 7")
+    );
+    assert!(
+        cluster
+            .fails(0, 1, &["cluster", "update", "--role-rm=a"])
+            .contains("join --aws")
+    );
+    cluster.ok(0, &["cluster", "update", "--managers=1"]);
+    wait_for_managers(&cluster, 4, &["host5"]);
+    assert!(
+        cluster
+            .ok(4, &["cluster", "inspect"])
+            .stdout
+            .contains("\"Managers\": 1")
+    );
+    // The only manager has no voter to hand over to before its successor votes.
+    cluster.ok(4, &["node", "promote", "host4"]);
+    wait_for_managers(&cluster, 3, &["host4"]);
+}

@@ -60,6 +60,7 @@ pub fn apply(state: &mut State, index: Version, proposal: &Proposal) -> Vec<Outc
         .collect()
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each command")]
 fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
     if let Command::InitCluster { cluster, node } = command {
         return cluster::init(state, change, cluster, node);
@@ -81,6 +82,13 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::AddNode { node } => node::add(state, change, node),
         Command::UpdateNode { id, expected, spec } => {
             node::update(state, change, id, *expected, spec)
+        }
+        Command::SetRole { id, expected, role } => {
+            node::set_role(state, change, id, *expected, *role)
+        }
+        Command::SetNotice { id, notice } => node::set_notice(state, change, id, notice.as_ref()),
+        Command::SetInstance { id, instance, zone } => {
+            node::set_instance(state, change, id, instance, zone)
         }
         Command::DescribeNode { id, description } => node::describe(state, change, id, description),
         Command::ReportNode {
@@ -120,6 +128,12 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::UpdateService { id, expected, spec } => {
             update::set_spec(state, change, id, *expected, spec)
         }
+        Command::Autoscale {
+            id,
+            expected,
+            replicas,
+            reason,
+        } => service::autoscale(state, change, id, *expected, *replicas, reason),
         Command::RollbackService {
             id,
             expected,

@@ -6,14 +6,17 @@ use super::cluster::claim_raft_id;
 use super::{Change, Outcome, Rejection, task, volume};
 use crate::changed::Changed;
 use crate::model::{
-    ManagerInfo, Node, NodeDescription, NodeId, NodeSpec, NodeState, PortProblem, Problem, Role,
-    TaskId, Version,
+    ManagerInfo, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem, Problem,
+    Role, TaskId, Version,
 };
 use crate::state::State;
 
 pub(super) fn add(state: &mut State, change: Change, node: &Node) -> Outcome {
     if state.nodes.contains_key(&node.id) {
         return Err(Rejection::NodeExists(node.id.clone()));
+    }
+    if let Some(instance) = &node.lifecycle.instance {
+        check_instance(state, &node.id, instance)?;
     }
     let mut changed = vec![Changed::Node(node.id.clone())];
     if let Some(manager) = &node.manager {
@@ -36,18 +39,90 @@ pub(super) fn update(
     expected: Version,
     spec: &NodeSpec,
 ) -> Outcome {
+    check_role(state, id, expected, spec.role)?;
+    edit(state, change, id, |node| {
+        if node.spec.role != spec.role {
+            node.lifecycle.eligible = Some(spec.role == Role::Manager);
+            node.lifecycle.role_changed_at = Some(change.at);
+        }
+        if node.spec.availability != spec.availability {
+            node.lifecycle.availability_before = None;
+        }
+        node.spec = spec.clone();
+    })
+}
+
+pub(super) fn set_role(
+    state: &mut State,
+    change: Change,
+    id: &NodeId,
+    expected: Version,
+    role: Role,
+) -> Outcome {
+    check_role(state, id, expected, role)?;
+    edit(state, change, id, |node| {
+        node.spec.role = role;
+        node.lifecycle.role_changed_at = Some(change.at);
+    })
+}
+
+fn check_role(state: &State, id: &NodeId, expected: Version, role: Role) -> Result<(), Rejection> {
     let node = find(state, id)?;
-    if node.version != expected {
-        return Err(Rejection::OutOfSequence);
+    match (node.spec.role, role) {
+        _ if node.version != expected => Err(Rejection::OutOfSequence),
+        (Role::Manager, Role::Worker) if !state.has_other_manager(id) => {
+            Err(Rejection::LastManager)
+        }
+        (Role::Worker, Role::Manager) => may_manage(state, node),
+        _ => Ok(()),
     }
-    let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
-    if demoted && !state.has_other_manager(id) {
-        return Err(Rejection::LastManager);
+}
+
+pub(super) fn set_notice(
+    state: &mut State,
+    change: Change,
+    id: &NodeId,
+    notice: Option<&Notice>,
+) -> Outcome {
+    edit(
+        state,
+        change,
+        id,
+        |Node {
+             spec, lifecycle, ..
+         }| {
+            let chosen = lifecycle.availability_before.unwrap_or(spec.availability);
+            spec.availability = notice.map_or(chosen, |notice| notice.imposes.max(chosen));
+            lifecycle.availability_before = (spec.availability != chosen).then_some(chosen);
+            lifecycle.notice = notice.cloned();
+        },
+    )
+}
+
+pub(super) fn set_instance(
+    state: &mut State,
+    change: Change,
+    id: &NodeId,
+    instance: &str,
+    zone: &str,
+) -> Outcome {
+    check_instance(state, id, instance)?;
+    edit(state, change, id, |node| {
+        node.lifecycle.instance = Some(instance.to_owned());
+        node.spec
+            .labels
+            .insert(Node::ZONE.to_owned(), zone.to_owned());
+    })
+}
+
+fn check_instance(state: &State, id: &NodeId, instance: &str) -> Result<(), Rejection> {
+    match state.node_on(instance).filter(|node| node.id != *id) {
+        Some(node) => Err(Rejection::InstanceTaken {
+            instance: instance.to_owned(),
+            hostname: node.description.hostname.clone(),
+        }),
+        None => Ok(()),
     }
-    if node.spec.role == Role::Worker && spec.role == Role::Manager {
-        may_manage(state, node)?;
-    }
-    edit(state, change, id, |node| node.spec = spec.clone())
 }
 
 pub(super) fn describe(

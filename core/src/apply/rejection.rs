@@ -28,6 +28,16 @@ pub enum Rejection {
     /// The node's identifier is already in use.
     #[error("node {0} already exists")]
     NodeExists(NodeId),
+    /// An EC2 instance counts once.
+    #[error(
+        "instance {instance} is already node {hostname}: if that node no longer exists, run `swarmlet node rm --force {hostname}` on a manager"
+    )]
+    InstanceTaken {
+        /// The id of the instance.
+        instance: String,
+        /// The name of its node.
+        hostname: String,
+    },
     /// The service's identifier is already in use.
     #[error("service {0} already exists")]
     ServiceExists(ServiceId),
@@ -338,6 +348,7 @@ impl Rejection {
             | Self::NoAddress(NoAddress::NotFound(_)) => RejectionKind::NotFound,
             Self::ClusterExists
             | Self::NodeExists(_)
+            | Self::InstanceTaken { .. }
             | Self::ServiceExists(_)
             | Self::TaskExists(_)
             | Self::NameTaken(_)

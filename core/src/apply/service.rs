@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection, file, network};
 use crate::changed::Changed;
-use crate::model::{Conflict, PortMode, PortSpec, Protocol, Service, ServiceId, ServiceSpec};
+use crate::model::{
+    Conflict, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId, ServiceMode, ServiceSpec,
+    Version,
+};
 use crate::state::State;
 
 /// Docker's range for published ports that are assigned automatically.
@@ -40,12 +43,37 @@ pub(super) fn create(
         previous_spec: None,
         update_status: None,
         rebalance: None,
+        scaling: None,
         addresses: Vec::new(),
         waiting,
         removing: false,
     };
     state.services.insert(id.clone(), Arc::new(service));
     state.set_addresses(id, addresses);
+    Ok(vec![Changed::Service(id.clone())])
+}
+
+pub(super) fn autoscale(
+    state: &mut State,
+    change: Change,
+    id: &ServiceId,
+    expected: Version,
+    replicas: u32,
+    reason: &str,
+) -> Outcome {
+    let service = state
+        .service_mut(id)
+        .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
+    if service.version != expected || service.spec.autoscale.is_none() {
+        return Err(Rejection::OutOfSequence);
+    }
+    service.spec.mode = ServiceMode::Replicated { replicas };
+    service.scaling = Some(Scaling {
+        at: change.at,
+        reason: reason.to_owned(),
+    });
+    service.version = change.index;
+    service.updated_at = change.at;
     Ok(vec![Changed::Service(id.clone())])
 }
 

@@ -57,6 +57,7 @@ fn change_spec(
     }
     let scaled = ServiceSpec {
         mode: spec.mode,
+        autoscale: spec.autoscale,
         ..service.spec.clone()
     };
     let paused = service.update_status.as_ref().filter(|s| s.is_paused());
@@ -153,6 +154,7 @@ fn shut_down(
 fn are_one_version(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let alike = ServiceSpec {
         mode: one.mode,
+        autoscale: one.autoscale,
         task: other.task.with_sources_of(&one.task).into_owned().into(),
         ..other.clone()
     };
@@ -208,6 +210,7 @@ pub(super) fn roll_back(
     let mut spec = rollback_spec(state, service)?.clone();
     // If the user has scaled the service since, the reason was its load, which has not changed.
     spec.mode = service.spec.mode;
+    spec.autoscale = service.spec.autoscale;
     spec.task.renew_credentials(&service.spec.task);
     spec.renew_certificates(&service.spec);
     // A version that failed is not kept for a later rollback.

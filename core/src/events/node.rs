@@ -18,7 +18,7 @@ pub(super) fn elected(before: Option<&Leader>, after: &Leader) -> Draft {
 }
 
 /// One event for all new values, and one for each problem that was found or solved.
-pub(super) fn changed(before: &Node, after: &Node) -> Vec<Draft> {
+pub(super) fn changed(before: &Node, after: &Node, cause: &str) -> Vec<Draft> {
     let values = Draft::new(Action::Update)
         .changed(
             ["role.old", "role.new"],
@@ -40,11 +40,13 @@ pub(super) fn changed(before: &Node, after: &Node) -> Vec<Draft> {
             &before.description.program_version,
             &after.description.program_version,
         );
-    let reason = match before.status.state == after.status.state {
-        true => "",
-        false => after.status.message.as_str(),
+    let reason = match &after.lifecycle.notice {
+        _ if before.status.state != after.status.state => after.status.message.clone(),
+        notice if *notice == before.lifecycle.notice => cause.to_owned(),
+        Some(notice) => notice.to_string(),
+        None => "the notice of its host has ended".to_owned(),
     };
-    let is_news = !values.details.is_empty() || before.spec != after.spec;
+    let is_news = !values.details.is_empty() || !reason.is_empty() || before.spec != after.spec;
     let mut drafts: Vec<Draft> = is_news
         .then(|| values.because(reason))
         .into_iter()

@@ -186,7 +186,9 @@ fn drafts(before: Option<&Object>, after: Option<&Object>, cause: &str) -> Vec<D
             vec![node::elected(before, after)]
         }
         (None, Some(Object::Node(node))) => vec![node::joined(node)],
-        (Some(Object::Node(before)), Some(Object::Node(after))) => node::changed(before, after),
+        (Some(Object::Node(before)), Some(Object::Node(after))) => {
+            node::changed(before, after, cause)
+        }
         (None, Some(Object::Service(service))) => vec![service::created(service)],
         (Some(Object::Service(before)), Some(Object::Service(after))) => {
             service::changed(before, after).into_iter().collect()
@@ -216,7 +218,7 @@ fn drafts(before: Option<&Object>, after: Option<&Object>, cause: &str) -> Vec<D
         }
         (Some(Object::File(file)), None) if !file.replaced => vec![Draft::new(Action::Remove)],
         (Some(Object::Node(_) | Object::Network(_) | Object::Volume(_)), None) => {
-            vec![Draft::new(Action::Remove)]
+            vec![Draft::new(Action::Remove).because(cause)]
         }
         // The end of a task and the removal of a service were told when they happened. Their records stay for a while.
         _ => Vec::new(),

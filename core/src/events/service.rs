@@ -39,6 +39,13 @@ fn reason(before: &Service, after: &Service) -> String {
     {
         return status.message.clone();
     }
+    if let Some(scaling) = after
+        .scaling
+        .as_ref()
+        .filter(|_| before.scaling != after.scaling)
+    {
+        return scaling.reason.clone();
+    }
     let text = match (before.rebalance, after.rebalance) {
         (None, Some(_)) => "rebalance started",
         (Some(_), None) => "rebalance ended",

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::cidr::Cidr;
 use super::id::{ClusterId, NodeId};
+use super::invalid::{InvalidSpec, invalid};
 use super::node::Role;
 use super::time::{Timestamp, Version, nanoseconds};
 
@@ -78,17 +79,76 @@ pub struct ClusterSpec {
     pub node_replace_delay: Duration,
     /// The IPv4 block from which networks of containers get their subnets.
     pub address_pool: Cidr,
+    /// The number of managers that the leader keeps; zero if users choose them.
+    pub managers: u32,
+    /// Present if `join --aws` has created the cluster.
+    #[serde(rename = "AWS", skip_serializing_if = "Option::is_none")]
+    pub aws: Option<AwsTrust>,
+}
+
+/// Which EC2 instances may join without a token.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AwsTrust {
+    /// The name in `join --aws NAME`.
+    pub name: String,
+    /// The account of all roles.
+    pub account: String,
+    /// Names of IAM roles whose instances may become managers.
+    pub manager_roles: Vec<String>,
+    /// Names of IAM roles whose instances stay workers.
+    pub worker_roles: Vec<String>,
+}
+
+impl AwsTrust {
+    /// The roles that may join.
+    pub fn roles(&self) -> impl Iterator<Item = &String> {
+        self.manager_roles.iter().chain(&self.worker_roles)
+    }
 }
 
 impl ClusterSpec {
     /// The pool of clusters that name none. Docker, Kubernetes and VPCs rarely use this block.
     pub const DEFAULT_ADDRESS_POOL: &str = "10.208.0.0/12";
+
+    /// Checks the settings that users can change.
+    ///
+    /// # Errors
+    /// [`InvalidSpec`] with the first problem found.
+    pub fn validate(&self) -> Result<(), InvalidSpec> {
+        // An even number survives no more failures than the odd number below it.
+        if ![0, 1, 3, 5, 7].contains(&self.managers) {
+            return invalid(format!(
+                "invalid number of managers {}: expected 1, 3, 5 or 7, or 0 to choose them by hand",
+                self.managers
+            ));
+        }
+        let is_name = |role: &str| {
+            (1..=64).contains(&role.len())
+                && role
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b"+=,.@_-".contains(&b))
+        };
+        match self
+            .aws
+            .iter()
+            .flat_map(AwsTrust::roles)
+            .find(|role| !is_name(role))
+        {
+            Some(role) => invalid(format!(
+                "invalid IAM role {role:?}: expected its name, without ARN or path"
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Default for ClusterSpec {
     fn default() -> Self {
         Self {
             task_history_limit: 5,
+            managers: 0,
+            aws: None,
             node_unknown_after: Duration::from_secs(4),
             node_replace_delay: Duration::from_secs(3),
             address_pool: Self::DEFAULT_ADDRESS_POOL

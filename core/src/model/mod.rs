@@ -4,6 +4,7 @@
 //! Compose files are therefore translations into this model and need no model of their own. `Serialize` uses
 //! Docker's names (`PascalCase`) for `inspect` and `--format json`.
 
+mod autoscale;
 mod certificate;
 mod check;
 mod cidr;
@@ -17,6 +18,7 @@ mod file;
 mod id;
 mod image;
 mod invalid;
+mod lifecycle;
 mod log;
 mod mode;
 mod mount;
@@ -43,12 +45,13 @@ mod update;
 mod validate;
 mod volume;
 
+pub use autoscale::{Autoscale, Scaling};
 pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };
 pub use check::{Check, CheckTiming, InvalidProbe, Probe, UnhealthyAction};
 pub use cidr::{Cidr, InvalidCidr};
-pub use cluster::{Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
+pub use cluster::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{
     ContainerSettings, ContainerSpec, HealthCheck, HealthTest, HealthTiming, RegistryAuth,
     RestartCondition, RestartPolicy, TaskSpec,
@@ -64,6 +67,7 @@ pub use file::{Content, FileKind, FileReference, FileSpec, StoredFile};
 pub use id::{ClusterId, FileId, InvalidId, NetworkId, NodeId, ServiceId, TaskId};
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
+pub use lifecycle::{Lifecycle, Notice, NoticeKind};
 pub use log::{LogDriver, log_bytes};
 pub use mode::{InvalidMode, ModeKind, ServiceMode};
 pub use mount::{

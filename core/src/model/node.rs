@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::cidr::Cidr;
 use super::id::NodeId;
+use super::lifecycle::Lifecycle;
 use super::ports::Protocol;
 use super::problem::Problem;
 use super::resources::Resources;
@@ -42,6 +43,9 @@ pub struct Node {
     /// diverged, so it may not rejoin with this state.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub superseded: bool,
+    /// Its origin and its future.
+    #[serde(flatten)]
+    pub lifecycle: Lifecycle,
 }
 
 /// The user's specification of a node.
@@ -75,8 +79,8 @@ impl fmt::Display for Role {
     }
 }
 
-/// Whether a node accepts tasks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// Whether a node accepts tasks. Later values are stricter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Availability {
     /// The node accepts tasks.

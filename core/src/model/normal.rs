@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::container::{ContainerSpec, HealthCheck, RestartCondition};
+use super::mode::ServiceMode;
 use super::node::Platform;
 use super::service::ServiceSpec;
 
@@ -19,6 +20,11 @@ impl ServiceSpec {
             if let Some(tls) = &mut port.tls {
                 tls.normalize();
             }
+        }
+        if let (Some(autoscale), ServiceMode::Replicated { replicas }) =
+            (self.autoscale, &mut self.mode)
+        {
+            *replicas = autoscale.bound(*replicas);
         }
         if self.mode.is_job() {
             // This default depends on the mode. It is stored, because a node that is cut off from the managers has

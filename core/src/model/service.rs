@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::autoscale::{Autoscale, Scaling};
 use super::container::{ContainerSpec, TaskSpec};
 use super::dependency::Dependency;
 use super::file::FileKind;
@@ -46,6 +47,9 @@ pub struct Service {
     /// Progress of a rebalance; `None` if none is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
+    /// The autoscaler's last change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scaling: Option<Scaling>,
     /// Its addresses for containers, one for each of its networks. Empty with [`EndpointMode::Dnsrr`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<ServiceAddress>,
@@ -99,6 +103,9 @@ pub struct ServiceSpec {
     pub labels: BTreeMap<String, String>,
     /// The number of tasks, and whether they run to completion.
     pub mode: ServiceMode,
+    /// Present if the leader chooses the number of tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<Autoscale>,
     /// What each task runs.
     #[serde(rename = "TaskTemplate")]
     pub task: Shared<TaskSpec>,

@@ -70,6 +70,15 @@ impl ServiceSpec {
     pub fn validate(&self) -> Result<(), InvalidSpec> {
         name(&self.name)?;
         mode(self.mode, &self.task)?;
+        if let Some(autoscale) = self.autoscale {
+            autoscale.validate(self.mode)?;
+            mode(
+                ServiceMode::Replicated {
+                    replicas: autoscale.max,
+                },
+                &self.task,
+            )?;
+        }
         duration("drain timeout", self.lb.drain_timeout())?;
         self.task.validate()?;
         for dependency in &self.depends_on {

@@ -54,6 +54,7 @@ pub(crate) fn node(name: &str, number: u8, cpus: u64, memory_bytes: u64) -> Node
         port_problems: Vec::new(),
         problems: Vec::new(),
         superseded: false,
+        lifecycle: Default::default(),
     }
 }
 

@@ -32,6 +32,14 @@ impl Node {
         settings: Settings,
         options: InitOptions,
     ) -> Result<Self> {
+        options.spec.validate()?;
+        let aws_cluster = options
+            .spec
+            .aws
+            .as_ref()
+            .map(|aws| aws.name.parse())
+            .transpose()
+            .map_err(anyhow::Error::msg::<String>)?;
         // Removes the files of an earlier attempt that failed.
         layout.wipe()?;
         let address = advertise(&options.advertise, settings.stored.listen, None)?;
@@ -50,6 +58,7 @@ impl Node {
         let record = NodeRecord {
             raft_id: Some(FIRST_RAFT_ID),
             votes: true,
+            aws_cluster,
             ..record
         };
         let stop = CancellationToken::new();

@@ -52,6 +52,7 @@ impl Node {
             raft_id: joined.raft_id,
             incarnation: joined.incarnation,
             managers: joined.managers.clone(),
+            aws_cluster: options.credential.aws_cluster(),
             ..record(&settings, joined.advertise, runtime.kind())
         };
         let mut newcomer = Newcomer::new(layout, joined.identity, record, listener.ok())?;

@@ -61,6 +61,7 @@ pub(super) fn record(
         votes: false,
         incarnation: 0,
         leaving: None,
+        aws_cluster: None,
         managers: Vec::new(),
         runtime: match runtime {
             RuntimeKind::Docker => StoredRuntime::Docker,

@@ -9,6 +9,7 @@
 mod cluster;
 mod images;
 
+mod aws;
 mod faults;
 mod https;
 mod laptop;

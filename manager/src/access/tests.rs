@@ -90,6 +90,7 @@ pub(crate) fn node(id: u128, role: Role) -> Node {
         port_problems: Vec::new(),
         problems: Vec::new(),
         superseded: false,
+        lifecycle: Default::default(),
     }
 }
 
@@ -206,6 +207,7 @@ fn every_rpc_by_every_identity() {
         let expected = match path.as_str() {
             "/swarmlet.v1.Ca/Check" | "/swarmlet.v1.Ca/Join" => [true; 9],
             "/swarmlet.v1.Ca/Renew"
+            | "/swarmlet.v1.Notices/Announce"
             | "/swarmlet.v1.Dispatcher/Session"
             | "/swarmlet.v1.Exec/Serve"
             | "/swarmlet.v1.Logs/PublishLogs" => {
@@ -236,6 +238,14 @@ fn a_replica_that_lags_listens_to_unknown_managers_in_raft_alone() {
         let allowed = decide(path, Some(&newcomer), false).is_ok();
         let expected = path.starts_with("/swarmlet.v1.Raft/") || rule == Callers::Anybody;
         assert_eq!(allowed, expected, "{path}");
+        // Its state may also know a manager as the worker that it was before its promotion.
+        if rule == Callers::Managers {
+            assert_eq!(
+                decide(path, Some(&peer(WORKER, Role::Manager)), false).is_ok(),
+                expected,
+                "{path}"
+            );
+        }
         // Workers are refused, known or not.
         if rule == Callers::Managers {
             assert!(decide(path, Some(&peer(REMOVED, Role::Worker)), false).is_err());

@@ -26,7 +26,7 @@ impl Login {
         }
         let der = PrivatePkcs8KeyDer::from(stored.key.0.clone());
         let key = (Key::from_pkcs8_der(der.clone_key())?, der.into());
-        let builder = Account::builder_with_http(Box::new(Http::new(&stored.authority).await?));
+        let builder = Account::builder_with_http(Box::new(Http::new(&stored.authority)?));
         let (account, _) = builder
             .create_from_key(key, stored.authority.directory.clone())
             .await?;
@@ -61,7 +61,7 @@ pub(crate) fn account_at(state: &State, authority: AcmeAuthority) -> Result<Comm
 
 /// Reads the authority's directory, without creating an account.
 pub(crate) async fn check(authority: &AcmeAuthority) -> Result<(), AcmeError> {
-    let builder = Account::builder_with_http(Box::new(Http::new(authority).await?));
+    let builder = Account::builder_with_http(Box::new(Http::new(authority)?));
     let (_, key) = Key::generate_pkcs8()?;
     builder
         .from_parts(String::new(), key, authority.directory.clone())

@@ -13,10 +13,8 @@ pub(crate) enum AcmeError {
     Url(String),
     #[error("the file of roots contains no certificate in PEM")]
     InvalidRoots,
-    #[error("the leader's host has no trusted roots: install the package ca-certificates")]
-    NoRoots,
-    #[error("the leader cannot reach {host}: {reason}")]
-    Unreachable { host: String, reason: String },
+    #[error("the leader {0}")]
+    Unreachable(#[from] swarmlet_http_client::Unreachable),
     #[error("the authority is unavailable: {reason}")]
     Unavailable {
         reason: String,

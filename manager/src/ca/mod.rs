@@ -1,9 +1,10 @@
 //! The certificate authority: decides which nodes join, and signs their certificates.
 //!
-//! [`authority`] signs certificates, [`secret`] checks join tokens, [`limit`] slows down guessing, and [`service`]
-//! combines them.
+//! [`authority`] signs certificates, [`secret`] checks join tokens and [`iam`] EC2 instances, [`limit`] slows down
+//! guessing, and [`service`] combines them.
 
 mod authority;
+mod iam;
 mod limit;
 mod outside;
 pub(crate) mod secret;

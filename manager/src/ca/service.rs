@@ -10,17 +10,17 @@ use tonic::{Request, Response, Status};
 use swarmlet_core::admission;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    Availability, Cluster, InvalidAvailability, ManagerInfo, Node, NodeDescription, NodeId,
-    NodeSpec, NodeState, NodeStatus, Role, Timestamp, Version,
+    Availability, Cluster, InvalidAvailability, Lifecycle, ManagerInfo, Node, NodeDescription,
+    NodeId, NodeSpec, NodeState, NodeStatus, Role, Timestamp, Version,
 };
-use swarmlet_core::rejoin;
 use swarmlet_core::state::State;
+use swarmlet_core::{rejoin, seats};
 use swarmlet_proto::convert::Malformed;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::ca_server::Ca;
 
 use super::limit::FailureLimit;
-use super::{CaError, Subject, outside, secret, sign};
+use super::{CaError, Subject, iam, outside, secret, sign};
 use crate::propose::{self, Refused};
 use crate::raft::Raft;
 use crate::{clock, forward, managers, random, status};
@@ -48,14 +48,67 @@ impl CaService {
         state.map_err(|error| status::of_proposal(&error))
     }
 
-    /// Returns the role that the secret grants. A wrong secret counts as a failure of the source.
-    fn admit(&self, cluster: &Cluster, presented: &str, source: IpAddr) -> Result<Role, Status> {
+    fn check_limit(&self, source: IpAddr) -> Result<(), Status> {
         if let Some(wait) = self.limit.wait(source, Instant::now()) {
             return Err(Status::resource_exhausted(format!(
                 "too many failed attempts to join from {source}: try again in {} s",
                 wait.as_secs().max(1)
             )));
         }
+        Ok(())
+    }
+
+    /// Checks the token or the IAM role of a host that joins. Returns what follows for its node.
+    async fn identify(
+        &self,
+        state: &State,
+        request: &v1::JoinRequest,
+        source: IpAddr,
+    ) -> Result<(NodeSpec, Lifecycle), Status> {
+        let cluster = cluster(state)?;
+        let mut spec = NodeSpec {
+            role: Role::Worker,
+            availability: availability(&request.availability)?,
+            labels: Default::default(),
+        };
+        let mut lifecycle = Lifecycle::default();
+        let Some(proof) = request.aws.clone() else {
+            if self.admit(cluster, &request.secret, source)? == Role::Manager {
+                lifecycle.eligible = Some(true);
+                if !seats::are_taken(state) {
+                    spec.role = Role::Manager;
+                }
+            }
+            return Ok((spec, lifecycle));
+        };
+        self.check_limit(source)?;
+        let verified = iam::verify(cluster, proof, &request.csr, source).await;
+        let (caller, zone) = verified.inspect_err(|status| {
+            self.limit.failed(source, Instant::now());
+            tracing::warn!(%source, reason = status.message(), "refused an instance");
+        })?;
+        // The instance has left, or has not received the answer to an earlier attempt.
+        if let Some(former) = self.current().await?.node_on(&caller.instance)
+            && former.status.state == NodeState::Down
+            && former.manager.is_none()
+        {
+            lifecycle.eligible = former.lifecycle.eligible.filter(|eligible| !eligible);
+            propose::one(
+                &self.raft,
+                Command::RemoveNode {
+                    id: former.id.clone(),
+                },
+            )
+            .await?;
+        }
+        spec.labels.insert(Node::ZONE.to_owned(), zone);
+        (lifecycle.instance, lifecycle.iam_role) = (Some(caller.instance), Some(caller.role));
+        Ok((spec, lifecycle))
+    }
+
+    /// Returns the role that the secret grants. A wrong secret counts as a failure of the source.
+    fn admit(&self, cluster: &Cluster, presented: &str, source: IpAddr) -> Result<Role, Status> {
+        self.check_limit(source)?;
         let role = secret::role_of(cluster, presented).map_err(status::of_randomness)?;
         role.ok_or_else(|| {
             self.limit.failed(source, Instant::now());
@@ -181,7 +234,8 @@ impl Ca for CaService {
         let request = request.into_inner();
         let state = self.current().await?;
         let cluster = cluster(&state)?;
-        let role = self.admit(cluster, &request.secret, source)?;
+        let (spec, lifecycle) = self.identify(&state, &request, source).await?;
+        let role = spec.role;
         let address = match role {
             Role::Manager if !request.obstacle_to_manager.is_empty() => {
                 return Err(Status::failed_precondition(request.obstacle_to_manager));
@@ -200,11 +254,6 @@ impl Ca for CaService {
         let description = request
             .description
             .ok_or_else(|| Status::invalid_argument("the request has no node description"))?;
-        let spec = NodeSpec {
-            role,
-            availability: availability(&request.availability)?,
-            labels: Default::default(),
-        };
         let description = description.try_into().map_err(|error: Malformed| {
             Status::invalid_argument(format!(
                 "the managers cannot read the node's description ({error}): if the node has a \
@@ -213,7 +262,7 @@ impl Ca for CaService {
         })?;
         admission::node(&state, &description)
             .map_err(|error| Status::failed_precondition(error.to_string()))?;
-        let node = new_node(id, spec, description);
+        let node = new_node(id, spec, description, lifecycle);
         let node = self.add(node, address).await?;
         tracing::info!(node = %node.id, %role, %source, "node joined");
         Ok(Response::new(v1::JoinResponse {
@@ -344,7 +393,12 @@ fn availability(text: &str) -> Result<Availability, Status> {
 }
 
 /// Creates a node that counts as silent until its first session.
-fn new_node(id: NodeId, spec: NodeSpec, description: NodeDescription) -> Node {
+fn new_node(
+    id: NodeId,
+    spec: NodeSpec,
+    description: NodeDescription,
+    lifecycle: Lifecycle,
+) -> Node {
     Node {
         id,
         version: Version::default(),
@@ -360,5 +414,6 @@ fn new_node(id: NodeId, spec: NodeSpec, description: NodeDescription) -> Node {
         port_problems: Vec::new(),
         problems: Vec::new(),
         superseded: false,
+        lifecycle,
     }
 }

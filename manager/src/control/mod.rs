@@ -6,6 +6,7 @@
 //! rules for nodes, and [`resolve`] finds objects by the identifier or name that a user typed.
 
 mod certificates;
+mod cluster;
 mod files;
 mod images;
 mod networks;
@@ -165,6 +166,23 @@ type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Control for ControlService {
+    async fn inspect_cluster(
+        &self,
+        request: Request<v1::InspectClusterRequest>,
+    ) -> Answer<v1::InspectClusterResponse> {
+        cluster::shown(&*self.readable(&request).await?).map(Response::new)
+    }
+
+    async fn update_cluster(
+        &self,
+        request: Request<v1::UpdateClusterRequest>,
+    ) -> Answer<v1::UpdateClusterResponse> {
+        let request = request.get_ref();
+        let make = |state: &State| Ok((Some(cluster::update(state, request)?), ()));
+        let version = self.change(request.expected, make).await?.0.version.0;
+        Ok(Response::new(v1::UpdateClusterResponse { version }))
+    }
+
     async fn list_nodes(
         &self,
         request: Request<v1::ListNodesRequest>,
@@ -254,7 +272,9 @@ impl Control for ControlService {
         let make = |state: &State| {
             let (service, spec) = self.changed_service(state, &request, &images)?;
             certificates::check_secrets(state, &spec.name, spec.tls(), self.raft.now())?;
-            let earlier = service.update_status.as_ref();
+            // A client that repeats a change waits for the same update, and must learn its result.
+            let is_repeated = spec == service.spec && service.is_updating();
+            let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),

@@ -25,6 +25,7 @@ pub(super) fn changed(
         Change::Spec(spec) => {
             let mut spec = spec.clone().try_into()?;
             keep_credentials(before, &mut spec);
+            edit::keep_autoscaling(before, &mut spec);
             spec
         }
         Change::Edit(edit) => {

@@ -132,6 +132,7 @@ fn no_credentials_are_shown() {
         rebalance: None,
         addresses: Vec::new(),
         waiting: false,
+        scaling: None,
         removing: false,
     };
     let shown = services::shown(&service);

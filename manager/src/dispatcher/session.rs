@@ -216,6 +216,9 @@ impl Session {
                     report.clock_ahead_ms = node_report::ahead_ms(beat.sent_at_ms, clock::now());
                     report.host = beat.host;
                 }
+                Some(From::Cpu(cpu)) => {
+                    report.cpu = Some(node_report::cpu(&self.raft.state(), &self.node, cpu));
+                }
                 Some(From::Observation(observation)) => {
                     report.observation = Some(Seen::now(node_report::observation(
                         &self.reader,

@@ -26,8 +26,8 @@ use swarmlet_core::model::{Node, Problem, Timestamp, Version};
 use swarmlet_core::schema::{Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{
-    diagnosis, drain, files, leader, liveness, networks, next_deadline, orchestrator, rebalance,
-    rejoin, scheduler, schema,
+    diagnosis, drain, files, leader, liveness, networks, next_deadline, notices, orchestrator,
+    rebalance, rejoin, scheduler, schema,
 };
 
 use crate::raft::{ProposeError, Raft};
@@ -124,7 +124,7 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &[Feature]) {
     tracing::info!("this manager is no longer the leader");
 }
 
-fn leads(raft: &Raft) -> bool {
+pub(crate) fn leads(raft: &Raft) -> bool {
     raft.watch_leadership().borrow().is_self
 }
 
@@ -186,6 +186,7 @@ fn decide_by_state(state: &State, now: Timestamp) -> Vec<Decision> {
     decisions.extend(networks::ensure_default(state, seed).map(Into::into));
     decisions.extend(scheduler::schedule(state, now, seed));
     decisions.extend(rebalance::advance(state));
+    decisions.extend(notices::clean_up(state));
     let last = schema::advance(state).into_iter();
     let last = last.chain(rejoin::clean_up(state));
     decisions.extend(last.chain(files::clean_up(state)).map(Into::into));
@@ -193,7 +194,7 @@ fn decide_by_state(state: &State, now: Timestamp) -> Vec<Decision> {
 }
 
 /// Proposes decisions in order. Returns how many of them were accepted.
-async fn propose(
+pub(crate) async fn propose(
     raft: &Raft,
     state: &State,
     decisions: Vec<Decision>,
@@ -225,7 +226,18 @@ fn log(state: &State, decision: &Decision, refused: Option<&Rejection>) {
         );
         return;
     }
+    if let (Some(reason), Command::SetRole { id, .. } | Command::RemoveNode { id }) =
+        (reason, command)
+    {
+        let hostname = state.node(id).map(|node| &node.description.hostname);
+        tracing::info!(node = %id, hostname, reason = reason.text, "{}", reason.effect);
+        return;
+    }
     match command {
+        Command::Autoscale { id, reason, .. } => {
+            let name = state.service(id).map(|service| &service.spec.name);
+            tracing::info!(service = %id, name, "{reason}");
+        }
         Command::EndRebalance { id } => {
             let name = state.service(id).map(|service| &service.spec.name);
             tracing::info!(service = %id, name, "rebalance ended");

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use swarmlet_core::autoscale::{self, CpuUse};
 use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
-use swarmlet_core::model::{NodeId, Version};
+use swarmlet_core::model::{NodeId, TaskId, Version};
 use swarmlet_core::{liveness, state::State};
 use swarmlet_proto::v1;
 
@@ -47,6 +48,8 @@ struct Inner {
     speakers: BTreeMap<NodeId, (Speaker, Instant)>,
     /// What each host uses, for people.
     hosts: BTreeMap<NodeId, v1::HostUse>,
+    /// What each node's tasks use, and when it said so.
+    cpu: BTreeMap<NodeId, (v1::CpuReport, Instant)>,
     /// Managers whose state differs, by their Raft numbers.
     differing: BTreeSet<u64>,
 }
@@ -104,6 +107,9 @@ impl VolatileState {
                 }
                 if let Some(host) = report.host {
                     inner.hosts.insert(node.clone(), host);
+                }
+                if let Some(cpu) = &report.cpu {
+                    inner.cpu.insert(node.clone(), (cpu.clone(), now));
                 }
                 if let Some(speaker) = report.speaker {
                     inner.speakers.insert(node.clone(), (speaker, now));
@@ -204,6 +210,27 @@ impl VolatileState {
     /// Returns what a host uses, as of the node's last heartbeat.
     pub(crate) fn host(&self, node: &NodeId) -> Option<v1::HostUse> {
         self.lock().hosts.get(node).copied()
+    }
+
+    /// Returns the recent CPU use of tasks. A node is believed only about its own tasks.
+    pub(crate) fn cpu(&self, state: &State, now: Instant) -> BTreeMap<TaskId, CpuUse> {
+        let mut inner = self.lock();
+        inner
+            .cpu
+            .retain(|_, (_, at)| now.saturating_duration_since(*at) < 2 * autoscale::INTERVAL);
+        let read = |(node, one): (&NodeId, &v1::TaskCpu)| {
+            let task = state.task(&TaskId::parse(&one.task_id).ok()?)?;
+            let used = CpuUse {
+                nano_cpus: one.nano_cpus,
+                age: Duration::from_millis(one.age_ms),
+            };
+            (task.node.as_ref() == Some(node)).then(|| (task.id.clone(), used))
+        };
+        let reports = inner
+            .cpu
+            .iter()
+            .flat_map(|(node, (report, _))| report.tasks.iter().map(move |one| (node, one)));
+        reports.filter_map(read).collect()
     }
 
     /// Returns the progress of all balancers.

@@ -57,11 +57,21 @@ impl Members {
     }
 
     /// Makes a manager a voter and waits until it is one. Succeeds if it already is a voter.
-    pub(crate) async fn add(&self, raft_id: u64, address: SocketAddr) -> Result<(), MembersError> {
+    ///
+    /// Once it has caught up, `replaced` may name a voter that leaves in the same joint change, and a step to take before.
+    /// A leader that is named transfers its leadership instead.
+    pub(crate) async fn add<F>(
+        &self,
+        raft_id: u64,
+        address: SocketAddr,
+        replaced: impl FnOnce() -> Option<(u64, F)>,
+    ) -> Result<(), MembersError>
+    where
+        F: Future<Output = Result<(), MembersError>>,
+    {
         let _guard = self.one_at_a_time.lock().await;
         self.settle().await?;
-        let metrics = self.metrics()?;
-        let voters = voters(&metrics);
+        let voters = voters(&self.metrics()?);
         if voters.get(&raft_id) == Some(&address) {
             return Ok(());
         }
@@ -84,10 +94,20 @@ impl Members {
             }
             return Err(error);
         }
-        let after = voters.keys().copied().chain([raft_id]).collect();
+        let (old, first) = replaced().unzip();
+        let after = voters
+            .into_keys()
+            .filter(|id| Some(*id) != old)
+            .chain([raft_id])
+            .collect();
         self.check_quorum(&after).await?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([raft_id])))
-            .await
+        if old == Some(self.hand_over.raft_id) {
+            return Err(self.resign().await);
+        }
+        if let Some(first) = first {
+            first.await?;
+        }
+        self.change(ChangeMembers::ReplaceAllVoters(after)).await
     }
 
     /// Changes the address at which the other managers call one of them.

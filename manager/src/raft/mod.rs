@@ -250,7 +250,21 @@ impl Raft {
     ///
     /// [`MembersError`] with the reason why the voters did not change.
     pub async fn add_voter(&self, raft_id: u64, address: SocketAddr) -> Result<(), MembersError> {
-        self.inner.members.add(raft_id, address).await
+        self.replace_voter(raft_id, address, || None::<(_, std::future::Ready<_>)>)
+            .await
+    }
+
+    /// Like [`add_voter`](Self::add_voter), but another voter may leave in the same change: see [`Members::add`].
+    pub(crate) async fn replace_voter<F>(
+        &self,
+        raft_id: u64,
+        address: SocketAddr,
+        replaced: impl FnOnce() -> Option<(u64, F)>,
+    ) -> Result<(), MembersError>
+    where
+        F: Future<Output = Result<(), MembersError>>,
+    {
+        self.inner.members.add(raft_id, address, replaced).await
     }
 
     /// Changes the address of a manager.

@@ -335,6 +335,7 @@ pub(crate) async fn join(
         .await
         .unwrap();
     let request = v1::JoinRequest {
+        aws: None,
         obstacle_to_manager: String::new(),
         secret: token.secret.to_string(),
         csr: new.csr,

@@ -13,7 +13,8 @@ const TARGET: &str = "../src/v1";
 
 /// Messages with a secret in them. Their `Debug` is written by hand, so that no log line, no
 /// error and no failed assertion ever shows it.
-const SECRET: [&str; 10] = [
+const SECRET: [&str; 11] = [
+    "AwsProof",
     "ExecInput",
     "ExecStart",
     "FileContent",

@@ -1,6 +1,6 @@
 //! Converts the cluster, including secrets that must never be printed.
 
-use swarmlet_core::model::{Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
+use swarmlet_core::model::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 
 use super::Malformed;
 use super::field::{array, malformed, nested, record};
@@ -11,11 +11,17 @@ record!(Cluster {
     created_at = created_at_ms
 });
 record!(ClusterSpec {
-    task_history_limit, address_pool;
+    task_history_limit, address_pool, managers, aws;
     node_unknown_after = node_unknown_after_ns, node_replace_delay = node_replace_delay_ns
 });
 record!(Leader { term; node = node_id });
-nested!(ClusterSpec, RootCa, JoinSecret);
+record!(AwsTrust {
+    name,
+    account,
+    manager_roles,
+    worker_roles
+});
+nested!(AwsTrust, ClusterSpec, RootCa, JoinSecret);
 
 impl From<&RootCa> for v1::RootCa {
     fn from(root: &RootCa) -> Self {

@@ -200,6 +200,31 @@ impl From<&Command> for v1::Command {
                 status: Some(status.as_ref().into()),
             }),
             Command::DeleteTask { id } => Kind::DeleteTask(v1::DeleteTask { id: id.to_string() }),
+            Command::SetRole { id, expected, role } => Kind::SetRole(v1::SetRole {
+                id: id.to_string(),
+                expected: expected.0,
+                role: v1::Role::from(*role).into(),
+            }),
+            Command::SetNotice { id, notice } => Kind::SetNotice(v1::SetNotice {
+                id: id.to_string(),
+                notice: notice.as_ref().map(Into::into),
+            }),
+            Command::SetInstance { id, instance, zone } => Kind::SetInstance(v1::SetInstance {
+                id: id.to_string(),
+                instance: instance.clone(),
+                zone: zone.clone(),
+            }),
+            Command::Autoscale {
+                id,
+                expected,
+                replicas,
+                reason,
+            } => Kind::Autoscale(v1::AutoscaleService {
+                id: id.to_string(),
+                expected: expected.0,
+                replicas: *replicas,
+                reason: reason.clone(),
+            }),
             Command::EndWait { id, expected } => Kind::EndWait(v1::EndWait {
                 id: id.to_string(),
                 expected: expected.0,
@@ -356,6 +381,26 @@ impl TryFrom<Kind> for Command {
                 status: Box::new(required("status", m.status)?),
             },
             Kind::DeleteTask(m) => Self::DeleteTask { id: task(&m.id)? },
+            Kind::SetRole(m) => Self::SetRole {
+                id: node(&m.id)?,
+                expected: Version(m.expected),
+                role: enumeration::<v1::Role, _>("role", m.role)?,
+            },
+            Kind::SetNotice(m) => Self::SetNotice {
+                id: node(&m.id)?,
+                notice: optional("notice", m.notice)?,
+            },
+            Kind::SetInstance(m) => Self::SetInstance {
+                id: node(&m.id)?,
+                instance: m.instance,
+                zone: m.zone,
+            },
+            Kind::Autoscale(m) => Self::Autoscale {
+                id: service(&m.id)?,
+                expected: Version(m.expected),
+                replicas: m.replicas,
+                reason: m.reason,
+            },
             Kind::EndWait(m) => Self::EndWait {
                 id: service(&m.id)?,
                 expected: Version(m.expected),

@@ -1,11 +1,13 @@
 //! Converts nodes.
 
 use swarmlet_core::model::{
-    Availability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Platform,
-    PortProblem, Problem, Role, RuntimeKind,
+    Availability, Lifecycle, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus,
+    Notice, NoticeKind, Platform, PortProblem, Problem, Role, RuntimeKind,
 };
 
-use super::field::{Field, address, enumeration, mirrored, nested, port, record, required};
+use super::field::{
+    Field, address, enumeration, mirrored, nested, port, record, required, settings,
+};
 use super::{Malformed, placement};
 use crate::v1;
 
@@ -23,7 +25,7 @@ mirrored!(NodeState {
 });
 
 record!(Node {
-    id, version, spec, description, status, manager, port_problems, problems, superseded;
+    id, version, spec, description, status, manager, port_problems, problems, superseded, lifecycle;
     created_at = created_at_ms
 });
 record!(NodeSpec {
@@ -31,6 +33,17 @@ record!(NodeSpec {
     availability,
     labels
 });
+mirrored!(NoticeKind {
+    Risk,
+    Reboot,
+    Stop,
+    Termination
+});
+record!(Notice { kind, reason, imposes; deadline = deadline_ms });
+record!(Lifecycle {
+    instance, iam_role, eligible, notice, availability_before; role_changed_at = role_changed_at_ms
+});
+settings!(Lifecycle);
 record!(NodeStatus { state, message; since = since_ms });
 record!(ManagerInfo { raft_id, address });
 record!(Platform { os, arch });
@@ -40,6 +53,7 @@ record!(PortProblem {
     reason
 });
 nested!(
+    Notice,
     NodeSpec,
     NodeDescription,
     NodeStatus,

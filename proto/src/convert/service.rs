@@ -1,8 +1,8 @@
 //! Converts services.
 
 use swarmlet_core::model::{
-    Condition, Dependency, LbConfig, LbPolicy, PortSpec, Rebalance, Service, ServiceMode,
-    ServiceSpec, UpdateStatus,
+    Autoscale, Condition, Dependency, LbConfig, LbPolicy, PortSpec, Rebalance, Scaling, Service,
+    ServiceMode, ServiceSpec, UpdateStatus,
 };
 
 use super::Malformed;
@@ -24,15 +24,23 @@ mirrored!(Condition {
 record!(Dependency { service, condition });
 nested!(Dependency);
 record!(Service {
-    id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting;
+    id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
+    scaling;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(Rebalance { moves_left; started_at = started_at_ms });
-nested!(PortSpec, Rebalance, UpdateStatus);
+record!(Autoscale {
+    min,
+    max,
+    cpu_percent
+});
+record!(Scaling { reason; at = at_ms });
+nested!(Autoscale, Scaling, PortSpec, Rebalance, UpdateStatus);
 record!(ServiceSpec {
     name,
     labels,
     mode,
+    autoscale,
     task,
     ports,
     lb,

@@ -1931,6 +1931,8 @@ pub struct Node {
     /// Whether it was a manager when another manager continued the cluster without it.
     #[prost(bool, tag = "300")]
     pub superseded: bool,
+    #[prost(message, optional, tag = "800")]
+    pub lifecycle: ::core::option::Option<Lifecycle>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeSpec {
@@ -2086,6 +2088,8 @@ pub struct Service {
     pub addresses: ::prost::alloc::vec::Vec<ServiceAddress>,
     #[prost(bool, tag = "401")]
     pub waiting: bool,
+    #[prost(message, optional, tag = "800")]
+    pub scaling: ::core::option::Option<Scaling>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rebalance {
@@ -2115,6 +2119,8 @@ pub struct ServiceSpec {
     pub rollback: ::core::option::Option<UpdateConfig>,
     #[prost(message, repeated, tag = "14")]
     pub depends_on: ::prost::alloc::vec::Vec<Dependency>,
+    #[prost(message, optional, tag = "800")]
+    pub autoscale: ::core::option::Option<Autoscale>,
     /// The mode; exactly one must be set.
     #[prost(oneof = "service_spec::Mode", tags = "3, 4, 5, 6")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -2723,6 +2729,11 @@ pub struct ClusterSpec {
     /// In CIDR notation.
     #[prost(string, tag = "400")]
     pub address_pool: ::prost::alloc::string::String,
+    /// Zero if users choose the managers.
+    #[prost(uint32, tag = "800")]
+    pub managers: u32,
+    #[prost(message, optional, tag = "801")]
+    pub aws: ::core::option::Option<AwsTrust>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -2995,6 +3006,61 @@ pub struct NodeProblem {
     pub at: ::core::option::Option<Place>,
     #[prost(message, optional, tag = "2")]
     pub problem: ::core::option::Option<Problem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Lifecycle {
+    #[prost(string, optional, tag = "1")]
+    pub instance: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub iam_role: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "3")]
+    pub eligible: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "4")]
+    pub role_changed_at_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "5")]
+    pub notice: ::core::option::Option<Notice>,
+    #[prost(enumeration = "Availability", optional, tag = "6")]
+    pub availability_before: ::core::option::Option<i32>,
+}
+/// Says that a host will go away.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notice {
+    #[prost(enumeration = "NoticeKind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "3")]
+    pub deadline_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "Availability", tag = "4")]
+    pub imposes: i32,
+}
+/// Which EC2 instances may join without a token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwsTrust {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub account: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub manager_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub worker_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Autoscale {
+    #[prost(uint32, tag = "1")]
+    pub min: u32,
+    #[prost(uint32, tag = "2")]
+    pub max: u32,
+    #[prost(uint32, optional, tag = "3")]
+    pub cpu_percent: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Scaling {
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3771,9 +3837,44 @@ impl DiskUser {
         }
     }
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum NoticeKind {
+    Unspecified = 0,
+    Risk = 1,
+    Reboot = 2,
+    Stop = 3,
+    Termination = 4,
+}
+impl NoticeKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "NOTICE_KIND_UNSPECIFIED",
+            Self::Risk => "NOTICE_KIND_RISK",
+            Self::Reboot => "NOTICE_KIND_REBOOT",
+            Self::Stop => "NOTICE_KIND_STOP",
+            Self::Termination => "NOTICE_KIND_TERMINATION",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NOTICE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "NOTICE_KIND_RISK" => Some(Self::Risk),
+            "NOTICE_KIND_REBOOT" => Some(Self::Reboot),
+            "NOTICE_KIND_STOP" => Some(Self::Stop),
+            "NOTICE_KIND_TERMINATION" => Some(Self::Termination),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5, 40, 60")]
+    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5, 40, 60, 800")]
     pub kind: ::core::option::Option<agent_message::Kind>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -3798,10 +3899,28 @@ pub mod agent_message {
         /// considers the node down.
         #[prost(message, tag = "60")]
         Leaving(super::Leaving),
+        #[prost(message, tag = "800")]
+        Cpu(super::CpuReport),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leaving {}
+/// What the node's tasks have used since the last report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CpuReport {
+    #[prost(message, repeated, tag = "1")]
+    pub tasks: ::prost::alloc::vec::Vec<TaskCpu>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskCpu {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub nano_cpus: u64,
+    /// How long its process had run at the last report.
+    #[prost(uint64, tag = "3")]
+    pub age_ms: u64,
+}
 /// The first message of a session.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Hello {
@@ -4395,6 +4514,22 @@ pub struct JoinRequest {
     /// Why the node cannot be a manager, as a text from the node; empty if it can.
     #[prost(string, tag = "6")]
     pub obstacle_to_manager: ::prost::alloc::string::String,
+    /// Replaces the secret.
+    #[prost(message, optional, tag = "800")]
+    pub aws: ::core::option::Option<AwsProof>,
+}
+/// The signature of a request sts:GetCallerIdentity that covers the cluster and the certificate request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct AwsProof {
+    #[prost(string, tag = "1")]
+    pub stamp: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub key_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub token: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub signature: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinResponse {
@@ -5316,6 +5451,12 @@ pub struct ServiceSettings {
     pub update: ::core::option::Option<UpdateConfig>,
     #[prost(message, optional, tag = "23")]
     pub rollback: ::core::option::Option<UpdateConfig>,
+    #[prost(message, optional, tag = "800")]
+    pub autoscale: ::core::option::Option<Autoscale>,
+    #[prost(uint32, optional, tag = "801")]
+    pub autoscale_cpu: ::core::option::Option<u32>,
+    #[prost(bool, tag = "802")]
+    pub no_autoscale: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResourceSettings {
@@ -5648,6 +5789,45 @@ pub struct RebalanceServiceResponse {
     #[prost(string, tag = "63")]
     pub name: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectClusterRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectClusterResponse {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(uint64, tag = "3")]
+    pub created_at_ms: u64,
+    #[prost(message, optional, tag = "4")]
+    pub spec: ::core::option::Option<ClusterSpec>,
+    /// In DER.
+    #[prost(bytes = "vec", tag = "5")]
+    pub root: ::prost::alloc::vec::Vec<u8>,
+}
+/// Absent settings stay as they are.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateClusterRequest {
+    /// Zero: any version.
+    #[prost(uint64, tag = "1")]
+    pub expected: u64,
+    #[prost(uint32, optional, tag = "2")]
+    pub managers: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "3")]
+    pub task_history_limit: ::core::option::Option<u32>,
+    /// Names of IAM roles. A role moves from one list to the other.
+    #[prost(string, repeated, tag = "4")]
+    pub add_manager_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub add_worker_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub remove_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateClusterResponse {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
 /// Generated client implementations.
 pub mod control_client {
     #![allow(
@@ -5740,6 +5920,54 @@ pub mod control_client {
         pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
+        }
+        pub async fn inspect_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InspectClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InspectClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/InspectCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "InspectCluster"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn update_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UpdateCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateCluster"));
+            self.inner.unary(req, path, codec).await
         }
         pub async fn list_nodes(
             &mut self,
@@ -6355,6 +6583,20 @@ pub mod control_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
     #[async_trait]
     pub trait Control: std::marker::Send + std::marker::Sync + 'static {
+        async fn inspect_cluster(
+            &self,
+            request: tonic::Request<super::InspectClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InspectClusterResponse>,
+            tonic::Status,
+        >;
+        async fn update_cluster(
+            &self,
+            request: tonic::Request<super::UpdateClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateClusterResponse>,
+            tonic::Status,
+        >;
         async fn list_nodes(
             &self,
             request: tonic::Request<super::ListNodesRequest>,
@@ -6617,6 +6859,96 @@ pub mod control_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
+                "/swarmlet.v1.Control/InspectCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct InspectClusterSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::InspectClusterRequest>
+                    for InspectClusterSvc<T> {
+                        type Response = super::InspectClusterResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InspectClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::inspect_cluster(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InspectClusterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/UpdateCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateClusterSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::UpdateClusterRequest>
+                    for UpdateClusterSvc<T> {
+                        type Response = super::UpdateClusterResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpdateClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::update_cluster(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateClusterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/swarmlet.v1.Control/ListNodes" => {
                     #[allow(non_camel_case_types)]
                     struct ListNodesSvc<T: Control>(pub Arc<T>);
@@ -8160,6 +8492,324 @@ pub mod events_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnnounceRequest {
+    #[prost(message, optional, tag = "1")]
+    pub notice: ::core::option::Option<Notice>,
+    /// The caller's EC2 instance and its zone. Only a manager is believed: it has created the cluster, joined with a token,
+    /// or was restored on another instance.
+    #[prost(string, tag = "2")]
+    pub instance: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnnounceResponse {
+    /// Whether the node has neither a task nor a vote.
+    #[prost(bool, tag = "1")]
+    pub vacant: bool,
+}
+/// Generated client implementations.
+pub mod notices_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// What hosts know about their own future. Followers forward calls to the leader. Callers: every node.
+    #[derive(Debug, Clone)]
+    pub struct NoticesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl NoticesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> NoticesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NoticesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            NoticesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Records the present notice of the caller's node, or that it has none. The call can be repeated.
+        pub async fn announce(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AnnounceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notices/Announce",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Notices", "Announce"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod notices_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with NoticesServer.
+    #[async_trait]
+    pub trait Notices: std::marker::Send + std::marker::Sync + 'static {
+        /// Records the present notice of the caller's node, or that it has none. The call can be repeated.
+        async fn announce(
+            &self,
+            request: tonic::Request<super::AnnounceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        >;
+    }
+    /// What hosts know about their own future. Followers forward calls to the leader. Callers: every node.
+    #[derive(Debug)]
+    pub struct NoticesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> NoticesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for NoticesServer<T>
+    where
+        T: Notices,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.Notices/Announce" => {
+                    #[allow(non_camel_case_types)]
+                    struct AnnounceSvc<T: Notices>(pub Arc<T>);
+                    impl<T: Notices> tonic::server::UnaryService<super::AnnounceRequest>
+                    for AnnounceSvc<T> {
+                        type Response = super::AnnounceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AnnounceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notices>::announce(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AnnounceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for NoticesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.Notices";
+    impl<T> tonic::server::NamedService for NoticesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InfoRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8241,6 +8891,11 @@ pub struct LocalJoinRequest {
     pub advertise_addr: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub availability: ::prost::alloc::string::String,
+    /// The cluster's name for `join --aws`, and the digest of its root. They replace the token.
+    #[prost(string, optional, tag = "800")]
+    pub aws_cluster: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bytes = "vec", tag = "801")]
+    pub root_digest: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LocalJoinResponse {
@@ -8868,7 +9523,7 @@ pub struct ReportRequest {
     pub sent_at_ms: u64,
 }
 /// Everything new about a node since the last report. The report also counts as a heartbeat.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeReport {
     #[prost(string, tag = "1")]
     pub node_id: ::prost::alloc::string::String,
@@ -8894,6 +9549,8 @@ pub struct NodeReport {
     pub speaker: ::core::option::Option<Speaker>,
     #[prost(message, optional, tag = "620")]
     pub host: ::core::option::Option<HostUse>,
+    #[prost(message, optional, tag = "800")]
+    pub cpu: ::core::option::Option<CpuReport>,
 }
 /// The process of an agent. If two processes report for the same node, a host was copied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -10103,7 +10760,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 400, 401, 450, 451, 452, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -10137,6 +10794,12 @@ pub mod command {
         RemoveNode(super::RemoveNode),
         #[prost(message, tag = "40")]
         ReportProblems(super::ReportProblems),
+        #[prost(message, tag = "800")]
+        SetRole(super::SetRole),
+        #[prost(message, tag = "801")]
+        SetNotice(super::SetNotice),
+        #[prost(message, tag = "802")]
+        SetInstance(super::SetInstance),
         #[prost(message, tag = "400")]
         CreateNetwork(super::CreateNetwork),
         #[prost(message, tag = "401")]
@@ -10167,6 +10830,8 @@ pub mod command {
         SetUpdateStatus(super::SetUpdateStatus),
         #[prost(message, tag = "26")]
         EndWait(super::EndWait),
+        #[prost(message, tag = "803")]
+        Autoscale(super::AutoscaleService),
         #[prost(message, tag = "30")]
         CreateTask(super::CreateTask),
         #[prost(message, tag = "31")]
@@ -10238,6 +10903,31 @@ pub struct UpdateNode {
     pub expected: u64,
     #[prost(message, optional, tag = "3")]
     pub spec: ::core::option::Option<NodeSpec>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRole {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expected: u64,
+    #[prost(enumeration = "Role", tag = "3")]
+    pub role: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetNotice {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub notice: ::core::option::Option<Notice>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetInstance {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub instance: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeNode {
@@ -10476,6 +11166,17 @@ pub struct Snapshot {
     /// Sorted by name.
     #[prost(message, repeated, tag = "701")]
     pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AutoscaleService {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expected: u64,
+    #[prost(uint32, tag = "3")]
+    pub replicas: u32,
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndWait {

@@ -14,6 +14,7 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
     all.extend(node_commands());
     all.extend(service_commands());
     all.extend(task_commands());
+    all.extend(lifecycle::commands());
     all
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod commands;
 mod engine;
 mod file;
 mod https;
+mod lifecycle;
 mod network;
 mod node;
 mod spec;
@@ -141,6 +142,7 @@ fn service() -> impl Strategy<Value = Service> {
         option::of(update_status()),
         (
             option::of(rebalance()),
+            lifecycle::scaling(),
             service_addresses(),
             any::<[bool; 2]>(),
         ),
@@ -155,7 +157,7 @@ fn service() -> impl Strategy<Value = Service> {
                 spec_version,
                 previous_spec,
                 update_status,
-                (rebalance, addresses, [waiting, removing]),
+                (rebalance, scaling, addresses, [waiting, removing]),
             )| Service {
                 id,
                 version,
@@ -168,6 +170,7 @@ fn service() -> impl Strategy<Value = Service> {
                 rebalance,
                 addresses,
                 waiting,
+                scaling,
                 removing,
             },
         )
@@ -285,12 +288,17 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
 }
 
 fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
-    (any::<u32>(), duration(), duration(), subnet()).prop_map(
-        |(task_history_limit, node_unknown_after, node_replace_delay, address_pool)| ClusterSpec {
-            task_history_limit,
-            node_unknown_after,
-            node_replace_delay,
-            address_pool,
+    let seats = (any::<u32>(), lifecycle::trust());
+    (any::<u32>(), duration(), duration(), subnet(), seats).prop_map(
+        |(task_history_limit, node_unknown_after, node_replace_delay, address_pool, seats)| {
+            ClusterSpec {
+                managers: seats.0,
+                aws: seats.1,
+                task_history_limit,
+                node_unknown_after,
+                node_replace_delay,
+                address_pool,
+            }
         },
     )
 }

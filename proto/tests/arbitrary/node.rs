@@ -204,6 +204,7 @@ pub(super) fn node() -> impl Strategy<Value = Node> {
         vec(port_problem(), 0..3),
         vec(problem(), 0..3),
         any::<bool>(),
+        lifecycle::lifecycle(),
     )
         .prop_map(
             |(
@@ -217,6 +218,7 @@ pub(super) fn node() -> impl Strategy<Value = Node> {
                 port_problems,
                 problems,
                 superseded,
+                lifecycle,
             )| Node {
                 id,
                 version,
@@ -228,6 +230,7 @@ pub(super) fn node() -> impl Strategy<Value = Node> {
                 port_problems,
                 problems,
                 superseded,
+                lifecycle,
             },
         )
 }

@@ -187,7 +187,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
     (
         text(),
         labels(),
-        service_mode(),
+        (service_mode(), lifecycle::autoscale()),
         task_spec(),
         (vec(port_spec(), 0..3), vec(dependency(), 0..3)),
         lb_config(),
@@ -195,16 +195,19 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
         update_config(),
     )
         .prop_map(
-            |(name, labels, mode, task, (ports, depends_on), lb, update, rollback)| ServiceSpec {
-                name,
-                labels,
-                mode,
-                task: task.into(),
-                ports,
-                lb,
-                update,
-                rollback,
-                depends_on,
+            |(name, labels, (mode, autoscale), task, (ports, depends_on), lb, update, rollback)| {
+                ServiceSpec {
+                    name,
+                    labels,
+                    mode,
+                    task: task.into(),
+                    ports,
+                    lb,
+                    update,
+                    rollback,
+                    depends_on,
+                    autoscale,
+                }
             },
         )
         .boxed()

@@ -10,10 +10,9 @@ use bollard::errors::Error;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
-use swarmlet_registry::{self as registry, RegistryError};
 
+use super::login::Verdict;
 use super::{Answer, CALL_DEADLINE, DockerRuntime};
-use crate::cause::chain;
 use crate::runtime::RuntimeError;
 
 /// How long a pull may make no progress. The total time has no limit, because images are large and links can be slow.
@@ -37,61 +36,35 @@ impl DockerRuntime {
         self.pulls.share(image, auth, pull).await
     }
 
-    /// Pulls with the service's credentials. If the registry refuses them, pulls with this node's own credentials:
-    /// tokens expire after hours, and a node with a credential helper always has a fresh one.
     async fn pull_until_here(
         &self,
         image: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<(), RuntimeError> {
         tracing::info!(image, "pulling");
-        let Some(refused) = self.pull_once(image, auth).await? else {
-            return Ok(());
-        };
-        let reason = match self.own_credentials(image).await {
-            Ok(Some(own)) if Some(&own) != auth => {
-                tracing::info!(
-                    image,
-                    reason = refused,
-                    "pulling with this node's credentials"
-                );
-                match self.pull_once(image, Some(&own)).await? {
-                    None => return Ok(()),
-                    Some(again) if again == refused => refused,
-                    Some(again) => format!("{refused}; with this node's credentials: {again}"),
-                }
-            }
-            Ok(_) => refused,
-            Err(error) => format!("{refused}; {}", chain(&error)),
-        };
-        Err(RuntimeError::Rejected(format!(
-            "No such image: {image} ({reason})"
-        )))
+        let verdict = self
+            .with_login(image, auth, |auth| self.pull_once(image, auth))
+            .await?;
+        verdict
+            .map_err(|reason| RuntimeError::Rejected(format!("No such image: {image} ({reason})")))
     }
 
-    /// Makes one attempt. Returns why the image is still missing afterwards, if it is.
     async fn pull_once(
         &self,
         image: &str,
-        auth: Option<&RegistryAuth>,
-    ) -> Result<Option<String>, RuntimeError> {
-        let failure = match self.pull(image, auth).await {
-            Ok(()) => None,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Verdict<()>, RuntimeError> {
+        let failure = match self.pull(image, auth.as_ref()).await {
+            Ok(()) => "the pull ended, but the image is still missing".to_owned(),
             Err(PullError::Unanswered(error)) => return Err(error),
-            Err(PullError::Refused(reason)) => Some(reason),
+            Err(PullError::Refused(reason)) => reason,
         };
         // Only the image counts, because a successful pull can end with an error, and a failed one without.
-        if self.image_is_here(image).await? {
-            return Ok(None);
-        }
-        Ok(failure.or_else(|| Some("the pull ended, but the image is still missing".to_owned())))
-    }
-
-    async fn own_credentials(&self, image: &str) -> Result<Option<RegistryAuth>, RegistryError> {
-        match &self.docker_config {
-            Some(dir) => registry::credentials(dir, image).await,
-            None => Ok(None),
-        }
+        Ok(self
+            .image_is_here(image)
+            .await?
+            .then_some(())
+            .ok_or(failure))
     }
 
     async fn image_is_here(&self, image: &str) -> Result<bool, RuntimeError> {

@@ -21,7 +21,7 @@ fn login(password: &str) -> Value {
 async fn credentials(password: &str) -> RegistryAuth {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("config.json"), login(password).to_string()).unwrap();
-    let found = registry::credentials(dir.path(), IMAGE).await;
+    let found = swarmlet_registry::credentials(dir.path(), IMAGE).await;
     found.unwrap().unwrap()
 }
 

@@ -15,6 +15,7 @@ mod identity;
 mod image;
 mod inspect;
 mod log;
+mod login;
 mod mounts;
 mod network;
 mod observe;
@@ -98,6 +99,7 @@ pub struct DockerRuntime {
     nano_cpus: Arc<AtomicU64>,
     /// The directory of the Docker configuration with this node's own registry credentials.
     docker_config: Option<PathBuf>,
+    ecr: Arc<swarmlet_aws::ecr::Passwords>,
 }
 
 impl DockerRuntime {
@@ -126,6 +128,7 @@ impl DockerRuntime {
             networks: Arc::default(),
             nano_cpus: Arc::default(),
             docker_config: registry::config_dir(),
+            ecr: Arc::default(),
         })
     }
 

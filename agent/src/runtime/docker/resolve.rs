@@ -6,6 +6,7 @@ use bollard::models::{DistributionInspect, OciPlatform};
 use swarmlet_core::model::{ImageReference, Platform, RegistryAuth, ResolvedImage};
 
 use super::image::with_credentials;
+use super::login::Verdict;
 use super::{CALL_DEADLINE, DockerRuntime};
 use crate::runtime::RuntimeError;
 
@@ -28,20 +29,31 @@ impl DockerRuntime {
             return Ok(None);
         };
         let reference = reference.tagged();
-        let mut client = self.client(CALL_DEADLINE)?;
-        if let Some(auth) = auth {
-            client = with_credentials(client, auth)
-                .map_err(|error| RuntimeError::Rejected(error.to_string()))?;
-        }
         let name = reference.to_string();
-        let asked = self.call(CALL_DEADLINE, client.inspect_registry_image(&name, None));
+        let asked = self.with_login(image, auth, |auth| self.ask_registry(&name, auth));
         let late = |_| {
             let seconds = RESOLVE_DEADLINE.as_secs();
             RuntimeError::Unavailable(format!("no answer within {seconds} s"))
         };
         let answer = tokio::time::timeout(RESOLVE_DEADLINE, asked).await;
-        let found = answer.map_err(late)??.value()?;
+        let found = answer.map_err(late)??.map_err(RuntimeError::Refused)?;
         resolved(reference, found).map(Some)
+    }
+
+    async fn ask_registry(
+        &self,
+        image: &str,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Verdict<DistributionInspect>, RuntimeError> {
+        let mut client = self.client(CALL_DEADLINE)?;
+        if let Some(auth) = auth {
+            client = with_credentials(client, &auth)
+                .map_err(|error| RuntimeError::Rejected(error.to_string()))?;
+        }
+        let answer = self
+            .call(CALL_DEADLINE, client.inspect_registry_image(image, None))
+            .await?;
+        Ok(answer.value().map_err(|error| error.to_string()))
     }
 }
 

@@ -44,6 +44,15 @@ pub(crate) struct InitArgs {
         conflicts_with = "force_new_cluster"
     )]
     pub(crate) default_addr_pool: Cidr,
+    /// Number of managers that the leader keeps, chosen from the nodes that join with the manager token; 0 to choose
+    /// them by hand
+    #[arg(
+        long,
+        default_value_t = 0,
+        value_name = "N",
+        conflicts_with = "force_new_cluster"
+    )]
+    pub(crate) managers: u32,
     /// Recover from the permanent loss of most managers: make this node the only manager, and keep
     /// the services, tasks, workers and tokens
     #[arg(long, conflicts_with = "availability")]
@@ -56,14 +65,43 @@ pub(crate) struct InitArgs {
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
     /// Managers to contact, by name or address, tried in order [default port: 2377]
-    #[arg(required = true, value_name = "HOST[:PORT]")]
+    #[arg(required_unless_present = "aws", value_name = "HOST[:PORT]")]
     pub(crate) remotes: Vec<String>,
     /// Join token, printed by `swarmlet join-token` on a manager; determines the role
-    #[arg(long, required_unless_present = "token_file")]
+    #[arg(long, required_unless_present_any = ["token_file", "aws"])]
     pub(crate) token: Option<String>,
     /// File that contains the token (other users of this machine can read the command line)
     #[arg(long, value_name = "PATH", conflicts_with = "token")]
     pub(crate) token_file: Option<PathBuf>,
+    /// On EC2: join the cluster with this name by the instance's IAM role, or create the cluster if it does not exist
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["remotes", "token", "token_file"])]
+    pub(crate) aws: Option<swarmlet_aws::ClusterName>,
+    /// With --aws: number of managers that the leader keeps, if this host creates the cluster
+    #[arg(
+        long,
+        default_value_t = 3,
+        value_name = "N",
+        conflicts_with = "remotes"
+    )]
+    pub(crate) managers: u32,
+    /// With --aws: IPv4 address pool for container networks, if this host creates the cluster
+    #[arg(
+        long,
+        value_name = "CIDR",
+        default_value = ClusterSpec::DEFAULT_ADDRESS_POOL,
+        value_parser = crate::values::address_pool,
+        conflicts_with = "remotes"
+    )]
+    pub(crate) default_addr_pool: Cidr,
+    /// With --aws: how long to keep trying
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "1h",
+        value_parser = crate::values::duration,
+        conflicts_with = "remotes"
+    )]
+    pub(crate) wait_timeout: std::time::Duration,
     /// Address at which other nodes reach this node [default: the address of --listen-addr, or the
     /// local address of the connection to the manager]
     #[arg(long, value_name = "ADDRESS[:PORT]")]

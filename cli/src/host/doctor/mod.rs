@@ -5,6 +5,7 @@
 //! machine, [`engine`] the container engine, [`node`] asks the daemon, and [`joining`] checks
 //! the connection to a cluster that the host is about to join.
 
+mod aws;
 mod engine;
 mod host;
 mod joining;
@@ -164,6 +165,7 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
     };
     let mut findings = host::look(&case, answer.is_some());
     findings.push(engine::look(&case).await);
+    findings.extend(aws::look(&case).await);
     findings.extend(match answer {
         Some(answer) => answer.findings,
         None => node::absent(&case, socket).await,

@@ -71,7 +71,7 @@ impl Cluster {
         let mut control = ControlClient::new(self.first.local_routes());
         let answer = control.join_token(request).await.unwrap().into_inner();
         let options = JoinOptions {
-            token: answer.token.parse().unwrap(),
+            credential: admission::Credential::Token(answer.token.parse().unwrap()),
             remotes: vec![self.address.to_string()],
             advertise: advertise.to_owned(),
             availability: Availability::Active,

@@ -126,5 +126,6 @@ fn node(number: u64) -> Node {
         port_problems: Vec::new(),
         problems: Vec::new(),
         superseded: false,
+        lifecycle: Default::default(),
     }
 }

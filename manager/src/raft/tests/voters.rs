@@ -60,6 +60,44 @@ async fn voters_are_added_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replacement_is_one_joint_change_and_a_leader_hands_over_first() {
+    let mut cluster = Cluster::of(3, 10_000).await;
+    cluster.start(4).await.unwrap();
+    let old = cluster.leader().await;
+    let never = || Some((old, async { panic!("the leader was demoted while it led") }));
+    let refused = cluster.raft(old).replace_voter(4, address(4), never).await;
+    assert!(
+        matches!(
+            refused,
+            Err(MembersError::Propose(ProposeError::NotLeader { .. }))
+        ),
+        "{refused:?}"
+    );
+    cluster.add(1).await;
+    let raft = cluster.raft(cluster.leader().await).clone();
+    cluster.kill(old).await;
+    let mut before = 0;
+    let first = async {
+        before = raft.propose(vec![add(2)]).await?.version.0;
+        Ok(())
+    };
+    raft.replace_voter(4, address(4), || Some((old, first)))
+        .await
+        .unwrap();
+    let after = raft.propose(vec![add(3)]).await.unwrap().version.0;
+    assert_eq!(
+        after - before,
+        3,
+        "one joint and one final membership lie between them"
+    );
+    assert!(
+        raft.voters()
+            .into_keys()
+            .eq((1..=4).filter(|id| *id != old))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::of(3, 10_000).await;
     let leader = cluster.leader().await;

@@ -1,0 +1,202 @@
+//! The calls. Answers contain only the fields that swarmlet reads; the test with moto checks their places.
+
+use std::time::Instant;
+
+use base64::prelude::*;
+use serde_json::{Value, json};
+
+use crate::account::{Account, Invocation, LIFECYCLE, Target};
+
+const DOCUMENT: &str = include_str!("../../../docs/aws/deploy-document.json");
+
+/// The body, or an error code.
+type Answer = Result<String, &'static str>;
+
+impl Account {
+    pub(crate) fn carry_out(&mut self, action: &str, caller: &str, input: &Value) -> Answer {
+        let text = |name: &str| input[name].as_str().ok_or("MissingParameter");
+        match action.split_once(':').unwrap() {
+            ("ssm", action) => self.ssm(action, input).map(|answer| answer.to_string()),
+            ("autoscaling", action) => self.group(action, input),
+            (_, "GetCallerIdentity") => {
+                let instance = &self.instances[caller];
+                let arn = format!(
+                    "arn:aws:sts::{}:assumed-role/{}/{caller}",
+                    instance.account, instance.role
+                );
+                xml(&[("GetCallerIdentityResult/Arn", &arn)])
+            }
+            (_, "GetAuthorizationToken") => {
+                let token = BASE64_STANDARD.encode(format!("AWS:{}", self.ecr_password));
+                let end = self.now().unix_timestamp() + 12 * 3600;
+                Ok(
+                    json!({"authorizationData": [{"authorizationToken": token, "expiresAt": end}]})
+                        .to_string(),
+                )
+            }
+            (_, "DescribeInstances") => {
+                let instance = self
+                    .instances
+                    .get(text("InstanceId.1")?)
+                    .ok_or("InvalidInstanceID.NotFound")?;
+                xml(&[
+                    (
+                        "instanceState/name",
+                        if instance.terminated {
+                            "terminated"
+                        } else {
+                            "running"
+                        },
+                    ),
+                    ("privateIpAddress", &instance.metadata["local-ipv4"]),
+                    (
+                        "placement/availabilityZone",
+                        &instance.metadata["placement/availability-zone"],
+                    ),
+                    ("metadataOptions/httpTokens", "required"),
+                    (
+                        "metadataOptions/httpPutResponseHopLimit",
+                        if self.misconfigured { "2" } else { "1" },
+                    ),
+                ])
+            }
+            (_, "DescribeTargetGroups") => xml(&[(
+                "member/Protocol",
+                if self.network_balancer { "TCP" } else { "HTTP" },
+            )]),
+            (_, "DeregisterTargets") => {
+                self.instance(text("Targets.member.1.Id")?)
+                    .deregistered
+                    .get_or_insert_with(Instant::now);
+                xml(&[])
+            }
+            (_, "DescribeTargetHealth") => {
+                let state = format!("{:?}", self.target(text("Targets.member.1.Id")?));
+                xml(&[("TargetHealth/State", &state.to_lowercase())])
+            }
+            _ => Err("InvalidAction"),
+        }
+    }
+
+    fn group(&mut self, action: &str, input: &Value) -> Answer {
+        let (check, hook) = if self.misconfigured {
+            ("ELB", "other")
+        } else {
+            ("EC2", "swarmlet")
+        };
+        match action {
+            "DescribeAutoScalingInstances" => xml(&[("AutoScalingGroupName", "swarmlet-prod")]),
+            "DescribeAutoScalingGroups" => xml(&[
+                ("HealthCheckType", check),
+                ("TargetGroupARNs/member", "arn:web"),
+            ]),
+            "DescribeLifecycleHooks" => xml(&[
+                ("LifecycleHookName", hook),
+                ("LifecycleHookName", "swarmlet-join"),
+            ]),
+            "CompleteLifecycleAction" if input["LifecycleHookName"] == "swarmlet-join" => {
+                self.instance(input["InstanceId"].as_str().unwrap())
+                    .in_service = true;
+                xml(&[])
+            }
+            "CompleteLifecycleAction" => {
+                let id = input["InstanceId"].as_str().unwrap();
+                let waits = self.target(id) == Target::Unused
+                    && self.instances[id].metadata[LIFECYCLE] == "Terminated";
+                if !waits
+                    || input["LifecycleHookName"] != hook
+                    || input["LifecycleActionResult"] != "CONTINUE"
+                {
+                    return Err("ValidationError");
+                }
+                self.instance(id).completed = true;
+                xml(&[])
+            }
+            _ => Err("InvalidAction"),
+        }
+    }
+
+    fn ssm(&mut self, action: &str, input: &Value) -> Result<Value, &'static str> {
+        let text = |pointer| {
+            input
+                .pointer(pointer)
+                .and_then(Value::as_str)
+                .ok_or("ValidationException")
+        };
+        match action {
+            "GetParameter" if self.early_reads > 0 => {
+                self.early_reads -= 1;
+                Err("ParameterNotFound")
+            }
+            "GetParameter" => Ok(
+                json!({"Parameter": {"Value": self.parameters.get(text("/Name")?).ok_or("ParameterNotFound")?}}),
+            ),
+            "PutParameter"
+                if self.parameters.contains_key(text("/Name")?) && input["Overwrite"] != true =>
+            {
+                Err("ParameterAlreadyExists")
+            }
+            "PutParameter" => {
+                self.parameters
+                    .insert(text("/Name")?.to_owned(), text("/Value")?.to_owned());
+                Ok(json!({}))
+            }
+            "SendCommand" if text("/DocumentName")? != "swarmlet-deploy" => {
+                Err("AccessDeniedException")
+            }
+            "SendCommand" if self.instances[text("/InstanceIds/0")?].terminated => {
+                Err("InvalidInstanceId")
+            }
+            "SendCommand" => {
+                let document: Value = serde_json::from_str(DOCUMENT).unwrap();
+                let script = document["mainSteps"][0]["inputs"]["runCommand"][0]
+                    .as_str()
+                    .unwrap();
+                let script = script
+                    .replace("{{ Service }}", text("/Parameters/Service/0")?)
+                    .replace("{{ Image }}", text("/Parameters/Image/0")?);
+                self.invocations.push(Invocation {
+                    instance: text("/InstanceIds/0")?.to_owned(),
+                    script,
+                    result: None,
+                    visible: false,
+                });
+                Ok(json!({"Command": {"CommandId": (self.invocations.len() - 1).to_string()}}))
+            }
+            "CancelCommand" => Ok(json!({})),
+            "GetCommandInvocation" => {
+                let invocation =
+                    &mut self.invocations[text("/CommandId")?.parse::<usize>().unwrap()];
+                if !std::mem::replace(&mut invocation.visible, true) {
+                    return Err("InvocationDoesNotExist");
+                }
+                if self.instances[&invocation.instance].ssm_silent {
+                    return Ok(
+                        json!({"Status": "InProgress", "StatusDetails": "Delayed", "ResponseCode": -1}),
+                    );
+                }
+                let Some((code, stdout, stderr)) = &invocation.result else {
+                    return Ok(json!({"Status": "InProgress", "ResponseCode": -1}));
+                };
+                let status = if *code == 0 { "Success" } else { "Failed" };
+                Ok(json!({
+                    "Status": status, "StatusDetails": status, "ResponseCode": code,
+                    "StandardOutputContent": stdout, "StandardErrorContent": stderr,
+                }))
+            }
+            _ => Err("InvalidAction"),
+        }
+    }
+}
+
+fn xml(values: &[(&str, &str)]) -> Answer {
+    let element = |(path, text): &(&str, &str)| {
+        path.rsplit('/').fold((*text).to_owned(), |inner, name| {
+            format!("<{name}>{inner}</{name}>")
+        })
+    };
+    Ok(format!(
+        "<Response>{}</Response>",
+        values.iter().map(element).collect::<String>()
+    ))
+}

@@ -1,0 +1,128 @@
+//! Checks the signature, the time and the permission of each call.
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use ring::{digest, hmac};
+use serde_json::{Value, json};
+use time::PrimitiveDateTime;
+use time::format_description::well_known::Rfc2822;
+use time::macros::format_description;
+
+use crate::Shared;
+use crate::account::Account;
+
+const HOST_POLICY: &str = include_str!("../../../docs/aws/host-policy.json");
+const CI_POLICY: &str = include_str!("../../../docs/aws/ci-policy.json");
+
+/// How far the time of a signature may be off.
+const TOLERANCE: time::Duration = time::Duration::minutes(5);
+
+pub(crate) async fn call(
+    State(account): State<Shared>,
+    headers: HeaderMap,
+    body: String,
+) -> impl IntoResponse {
+    let mut account = account.lock().unwrap();
+    let (status, body) = match answer(&mut account, &headers, &body) {
+        Ok(body) => (200, body),
+        Err((status, code)) if headers.contains_key("x-amz-target") => (
+            status,
+            json!({"__type": format!("com.amazon#{code}"), "message": "it's refused"}).to_string(),
+        ),
+        Err((status, code)) => (
+            status,
+            format!(
+                "<Response><Error><Code>{code}</Code><Message>it&apos;s refused</Message></Error></Response>"
+            ),
+        ),
+    };
+    let date = account
+        .now()
+        .format(&Rfc2822)
+        .unwrap()
+        .replace("+0000", "GMT");
+    (
+        StatusCode::from_u16(status).unwrap(),
+        [(header::DATE, date)],
+        body,
+    )
+}
+
+fn answer(
+    account: &mut Account,
+    headers: &HeaderMap,
+    body: &str,
+) -> Result<String, (u16, &'static str)> {
+    account.failures.pop().map_or(Ok(()), Err)?;
+    let [key, _, region, service, _] =
+        signer(headers, body).ok_or((403, "SignatureDoesNotMatch"))?;
+    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
+    let signed_at =
+        PrimitiveDateTime::parse(headers["x-amz-date"].to_str().unwrap(), format).unwrap();
+    if (signed_at.assume_utc() - account.now()).abs() > TOLERANCE {
+        return Err((400, "RequestExpired"));
+    }
+    let form: Value = form_urlencoded::parse(body.as_bytes()).collect();
+    let (name, input) = match headers.get("x-amz-target") {
+        Some(target) => (
+            target.to_str().unwrap().rsplit('.').next(),
+            serde_json::from_str(body).unwrap(),
+        ),
+        None => (form["Action"].as_str(), form.clone()),
+    };
+    let action = format!("{service}:{}", name.unwrap());
+    let policy = if key == "CI" { CI_POLICY } else { HOST_POLICY };
+    if service != "sts"
+        && (!policy.contains(&format!("\"{action}\"")) || account.denied.contains(action.as_str()))
+    {
+        return Err((403, "AccessDenied"));
+    }
+    account.calls.push(format!("{region} {action}"));
+    account
+        .carry_out(&action, &key.replace("ASIA", "i-"), &input)
+        .map_err(|code| (400, code))
+}
+
+/// The parts of the credential, if the signature is right.
+fn signer<'a>(headers: &'a HeaderMap, body: &str) -> Option<[&'a str; 5]> {
+    let header = |name: &str| headers.get(name)?.to_str().ok();
+    let field = |name| {
+        header("authorization")?
+            .split([' ', ','])
+            .find_map(|part| part.strip_prefix(name))
+    };
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+    };
+    let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
+    let parts: [&str; 5] = Vec::from_iter(field("Credential=")?.split('/'))
+        .try_into()
+        .ok()?;
+    let names = field("SignedHeaders=")?;
+    let lines: Option<String> = names
+        .split(';')
+        .map(|name| Some(format!("{name}:{}\n", header(name)?)))
+        .collect();
+    let request = ["POST", "/", "", &lines?, names, &hash(body)].join("\n");
+    let text = [
+        "AWS4-HMAC-SHA256",
+        header("x-amz-date")?,
+        &parts[1..].join("/"),
+        &hash(&request),
+    ]
+    .join("\n");
+    let sign = |key: Vec<u8>, data: &str| {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), data.as_bytes())
+            .as_ref()
+            .to_vec()
+    };
+    let key = parts[1..]
+        .iter()
+        .copied()
+        .fold(format!("AWS4secret/{}", parts[0]).into(), sign);
+    let has_token = header("x-amz-security-token")? == format!("token+{}=", parts[0]);
+    (has_token && field("Signature=")? == hex(&sign(key, &text))).then_some(parts)
+}

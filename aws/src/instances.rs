@@ -1,0 +1,125 @@
+//! What EC2 and Auto Scaling know about instances.
+
+use std::net::IpAddr;
+
+use crate::client::{Call, Client};
+use crate::error::{AwsError, Result};
+use crate::xml::Xml;
+
+const EC2: (&str, &str) = ("ec2", "2016-11-15");
+const AUTO_SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
+
+/// An Auto Scaling group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Group {
+    /// Its name.
+    pub name: String,
+    /// Whether it replaces instances that a load balancer finds unhealthy.
+    pub checks_targets: bool,
+    /// The ARNs of the attached target groups.
+    pub target_groups: Vec<String>,
+}
+
+impl Client {
+    /// Whether an instance is gone for good. EC2 forgets an instance about an hour after its termination.
+    pub async fn is_terminated(&self, instance: &str) -> Result<bool> {
+        match self.describe(instance).await {
+            Err(error) if error.is("InvalidInstanceID.NotFound") => Ok(true),
+            answer => Ok(answer?
+                .all("instanceState/name")
+                .iter()
+                .all(|state| ["shutting-down", "terminated"].contains(&state.as_str()))),
+        }
+    }
+
+    /// The zone of an instance; `None` unless `address` is one of its own.
+    pub async fn zone_of(&self, instance: &str, address: IpAddr) -> Result<Option<String>> {
+        let answer = self.describe(instance).await?;
+        let own = [answer.all("privateIpAddress"), answer.all("ipv6Address")].concat();
+        let is_own = own
+            .iter()
+            .any(|own| own.parse() == Ok(address.to_canonical()));
+        is_own
+            .then(|| answer.one("placement/availabilityZone"))
+            .transpose()
+    }
+
+    /// How many hops the metadata service reaches; `None` if it needs no token, so that the limit has no effect.
+    pub async fn hop_limit(&self, instance: &str) -> Result<Option<u8>> {
+        let answer = self.describe(instance).await?;
+        let limit = answer
+            .one("metadataOptions/httpPutResponseHopLimit")?
+            .parse();
+        let limit = limit.map_err(|_| AwsError::malformed("hop limit"))?;
+        Ok((answer.one("metadataOptions/httpTokens")? == "required").then_some(limit))
+    }
+
+    /// The group of an instance, if it is in one.
+    pub async fn group(&self, instance: &str) -> Result<Option<Group>> {
+        let values = [("InstanceIds.member.1", instance)];
+        let answer = self
+            .xml(Call::query(
+                AUTO_SCALING,
+                "DescribeAutoScalingInstances",
+                &values,
+            ))
+            .await?;
+        let Some(name) = answer.all("AutoScalingGroupName").pop() else {
+            return Ok(None);
+        };
+        let values = [("AutoScalingGroupNames.member.1", name.as_str())];
+        let answer = self
+            .xml(Call::query(
+                AUTO_SCALING,
+                "DescribeAutoScalingGroups",
+                &values,
+            ))
+            .await?;
+        Ok(Some(Group {
+            name,
+            checks_targets: answer.one("HealthCheckType")?.contains("ELB"),
+            target_groups: answer.all("TargetGroupARNs/member"),
+        }))
+    }
+
+    /// The names of a group's lifecycle hooks.
+    pub async fn hooks(&self, group: &Group) -> Result<Vec<String>> {
+        let values = [("AutoScalingGroupName", group.name.as_str())];
+        let answer = self
+            .xml(Call::query(AUTO_SCALING, "DescribeLifecycleHooks", &values))
+            .await?;
+        Ok(answer.all("LifecycleHookName"))
+    }
+
+    /// Lets a group continue with an instance. Returns whether it was waiting for this hook.
+    pub async fn complete_hook(&self, group: &Group, hook: &str, instance: &str) -> Result<bool> {
+        let values = [
+            ("AutoScalingGroupName", group.name.as_str()),
+            ("LifecycleHookName", hook),
+            ("InstanceId", instance),
+            // ABANDON would skip other hooks, and can keep the instance for ever.
+            ("LifecycleActionResult", "CONTINUE"),
+        ];
+        match self
+            .xml(Call::query(
+                AUTO_SCALING,
+                "CompleteLifecycleAction",
+                &values,
+            ))
+            .await
+        {
+            // The group does not wait for this hook yet, or has none.
+            Err(error) if error.is("ValidationError") => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
+    async fn describe(&self, instance: &str) -> Result<Xml> {
+        self.xml(Call::query(
+            EC2,
+            "DescribeInstances",
+            &[("InstanceId.1", instance)],
+        ))
+        .await
+    }
+}

@@ -1,0 +1,252 @@
+//! `join --aws NAME`: joins the cluster that an SSM parameter describes, or creates it.
+//!
+//! The command runs unattended, often before a new role or route is in effect. It therefore tries again after any error.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use swarmlet_aws::{
+    AwsError, Client as Aws, ClusterName, ClusterRecord, Metadata, RecordedManager,
+};
+use swarmlet_core::model::{Availability, AwsTrust, ClusterSpec, NoticeKind};
+use swarmlet_proto::token::JoinToken;
+use swarmlet_proto::v1;
+use tokio::time::{Instant, sleep};
+
+use crate::args::host::JoinArgs;
+use crate::client::{Client, call_within};
+use crate::host::membership::{JOIN_DEADLINE, request_leave};
+use crate::host::start;
+use crate::output::print;
+use crate::values::shown_duration;
+
+/// The first and the longest pause. Managers block a host after ten refusals in a minute.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+
+/// A group with this hook counts an instance only once it has joined. Otherwise, a refresh with broken user data would
+/// replace all managers by empty hosts.
+const LAUNCH_HOOK: &str = "swarmlet-join";
+
+/// The group may not wait for the hook yet, or AWS may throttle the call.
+const HOOK_ATTEMPTS: u32 = 8;
+
+struct Joiner<'a> {
+    name: &'a ClusterName,
+    args: &'a JoinArgs,
+    socket: &'a Path,
+    aws: &'a Aws,
+    metadata: &'a Metadata,
+    spec: ClusterSpec,
+    /// The empty cluster that this host has made. It counts only once it is in the parameter.
+    offered: Option<ClusterRecord>,
+}
+
+pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &Path) -> Result<()> {
+    let (aws, metadata) = Aws::of_instance()
+        .context("--aws needs an EC2 instance: on other hosts, join with --token")?;
+    let spec = ClusterSpec {
+        managers: args.managers,
+        address_pool: args.default_addr_pool,
+        ..ClusterSpec::default()
+    };
+    spec.validate()?;
+    let (client, _) = start::ensure(socket, &args.daemon).await?;
+    if client.info().await?.state != "inactive" {
+        bail!(swarmlet_daemon::ACTIVE);
+    }
+    let mut joiner = Joiner {
+        name,
+        args,
+        socket,
+        aws,
+        metadata,
+        spec,
+        offered: None,
+    };
+    let (begun, mut pause, mut told) = (Instant::now(), PAUSE.0, String::new());
+    loop {
+        let reason = match joiner.attempt().await {
+            Ok(verb) => {
+                print(&format!("This node {verb} the cluster {name}.\n"))?;
+                if let Err(error) = joiner.confirm().await {
+                    eprintln!("WARNING: cannot complete the lifecycle hook {LAUNCH_HOOK}: {error}");
+                }
+                return Ok(());
+            }
+            Err(error) => format!("{error:#}"),
+        };
+        if begun.elapsed() + pause > args.wait_timeout {
+            let rest = joiner.offered.map_or("", |_| "; this host has made an empty cluster, which `swarmlet leave --force` discards");
+            bail!(
+                "cannot join the cluster {name} within {}: {reason}{rest}",
+                shown_duration(args.wait_timeout)
+            );
+        }
+        if reason != told {
+            eprintln!("Waiting for the cluster {name}: {reason}");
+            told = reason;
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSE.1);
+    }
+}
+
+impl Joiner<'_> {
+    /// Returns what the host did.
+    async fn attempt(&mut self) -> Result<&'static str> {
+        let record = match self.aws.find_cluster(self.name).await? {
+            Some(record) => record,
+            None => self.offer().await?,
+        };
+        match &self.offered {
+            Some(own) if own.is_same_cluster(&record) => return Ok("created"),
+            Some(_) => self.discard().await?,
+            None => {}
+        }
+        let client = self.daemon().await?;
+        // The answer to an earlier attempt may have been lost.
+        if client.info().await?.state == "active" {
+            return Ok("joined");
+        }
+        let request = v1::LocalJoinRequest {
+            aws_cluster: Some(self.name.to_string()),
+            root_digest: record.root()?.to_vec(),
+            token: String::new(),
+            remotes: record
+                .managers
+                .iter()
+                .map(|manager| manager.address.to_string())
+                .collect(),
+            advertise_addr: self.args.advertise_addr.clone().unwrap_or_default(),
+            availability: Availability::from(self.args.availability).to_string(),
+        };
+        match call_within(JOIN_DEADLINE, client.local().join(request)).await {
+            Ok(_) => Ok("joined"),
+            Err(error) => Err(self.lost(&record).await.unwrap_or_else(|| error.into())),
+        }
+    }
+
+    /// Completes the launch hook, if the instance's group has one.
+    async fn confirm(&self) -> Result<()> {
+        let attempt = async || {
+            let instance = self.metadata.instance_id().await?;
+            match self.aws.group(&instance).await? {
+                Some(group)
+                    if self
+                        .aws
+                        .hooks(&group)
+                        .await?
+                        .iter()
+                        .any(|hook| hook == LAUNCH_HOOK) =>
+                {
+                    self.aws.complete_hook(&group, LAUNCH_HOOK, &instance).await
+                }
+                _ => Ok(true),
+            }
+        };
+        for _ in 1..HOOK_ATTEMPTS {
+            match attempt().await {
+                Ok(true) => return Ok(()),
+                Err(error) if !error.is_transient() => return Err(error.into()),
+                _ => sleep(PAUSE.1).await,
+            }
+        }
+        attempt()
+            .await?
+            .then_some(())
+            .context("the group does not wait for it")
+    }
+
+    /// Offers an empty cluster, and returns the one that has won.
+    async fn offer(&mut self) -> Result<ClusterRecord> {
+        let own = match self.offered.clone() {
+            Some(own) => own,
+            None => self.init().await?,
+        };
+        let claimed = self
+            .aws
+            .claim_cluster(self.name, self.offered.insert(own))
+            .await;
+        if let Err(AwsError::Denied { .. }) = claimed {
+            // A host with the role of workers waits for another one.
+            self.discard().await?;
+        }
+        claimed?;
+        self.aws
+            .find_cluster(self.name)
+            .await?
+            .context("SSM does not show the new parameter yet")
+    }
+
+    async fn init(&self) -> Result<ClusterRecord> {
+        let notice = self.metadata.notice(self.aws.now()).await?;
+        if let Some(notice) = notice.filter(|notice| notice.kind >= NoticeKind::Stop) {
+            bail!("it does not exist, and this host must not create it: {notice}");
+        }
+        let own = self.aws.identity().await?;
+        let trust = AwsTrust {
+            name: self.name.to_string(),
+            account: own.account,
+            manager_roles: vec![own.role],
+            worker_roles: Vec::new(),
+        };
+        let spec = ClusterSpec {
+            aws: Some(trust),
+            ..self.spec.clone()
+        };
+        let request = v1::InitRequest {
+            advertise_addr: self
+                .args
+                .advertise_addr
+                .clone()
+                .or(self.metadata.address().await?)
+                .unwrap_or_default(),
+            availability: Availability::from(self.args.availability).to_string(),
+            spec: Some((&spec).into()),
+            force_new_cluster: false,
+        };
+        let answer = call_within(JOIN_DEADLINE, self.daemon().await?.local().init(request)).await?;
+        let manager = RecordedManager {
+            address: answer.address.parse()?,
+            instance: Some(own.instance),
+        };
+        Ok(ClusterRecord::first(
+            answer.worker_token.parse::<JoinToken>()?.ca_digest,
+            manager,
+        ))
+    }
+
+    async fn discard(&mut self) -> Result<()> {
+        let client = self.daemon().await?;
+        if client.info().await?.state != "inactive" {
+            request_leave(v1::LeaveRequest { force: true }, &client, self.socket).await?;
+        }
+        self.offered = None;
+        Ok(())
+    }
+
+    /// Without systemd, a daemon ends when it has no node.
+    async fn daemon(&self) -> Result<Client> {
+        match Client::connect(self.socket).await {
+            Ok(client) => Ok(client),
+            Err(_) => Ok(start::ensure(self.socket, &self.args.daemon).await?.0),
+        }
+    }
+
+    /// What to do if EC2 confirms that the cluster cannot recover by itself.
+    async fn lost(&self, record: &ClusterRecord) -> Option<anyhow::Error> {
+        let (all, mut terminated) = (record.managers.len(), 0);
+        for instance in record.instances() {
+            terminated += usize::from(self.aws.is_terminated(instance).await.ok()?);
+        }
+        if terminated == all {
+            return Some(anyhow!(
+                "all its managers were terminated. To get the services back, restore a backup on one host and run `swarmlet \
+                 init --force-new-cluster` there. To start with an empty cluster, run `aws ssm delete-parameter --name {}`",
+                self.name.parameter()
+            ));
+        }
+        (terminated * 2 >= all).then(|| anyhow!("{terminated} of its {all} managers were terminated: run `swarmlet init --force-new-cluster` on a remaining one"))
+    }
+}

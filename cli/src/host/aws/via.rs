@@ -1,0 +1,60 @@
+//! `--via ssm:NAME`: changes images from CI, through AWS Systems Manager.
+
+use anyhow::{Context, Result, bail, ensure};
+use swarmlet_aws::{Client, ClusterName};
+use swarmlet_core::edit::ServiceEdit;
+
+use crate::args::{Command, ServiceCommand, ServiceUpdateArgs};
+use crate::commands::image_definitions;
+use crate::output::print;
+use crate::spec::edit;
+
+const ONLY_IMAGES: &str = "--via supports only `service update --image IMAGE SERVICE` and `service update \
+    --image-definitions FILE`: change other settings on a manager, or with --host";
+
+/// # Errors
+/// A service does not run its new image, or this is unknown.
+pub(crate) async fn run(via: &str, command: &Command) -> Result<()> {
+    let name = via
+        .strip_prefix("ssm:")
+        .with_context(|| format!("invalid --via {via:?}: expected ssm:CLUSTER"))?;
+    let name: ClusterName = name.parse().map_err(anyhow::Error::msg)?;
+    let Command::Service(ServiceCommand::Update(args)) = command else {
+        bail!(ONLY_IMAGES);
+    };
+    ensure!(changes_only_images(args)?, ONLY_IMAGES);
+    let updates = image_definitions::updates(args)?;
+    let client = Client::from_environment()?;
+    for (service, image) in updates {
+        let image = image.context(ONLY_IMAGES)?;
+        if !args.flags.wait.quiet {
+            eprintln!("Updating {service} to {image} in the cluster {name}.");
+        }
+        let deployment = client.deploy(&name, &service, &image).await?;
+        print(&deployment.stdout)?;
+        if !deployment.stderr.is_empty() {
+            eprintln!("{}", deployment.stderr.trim_end());
+        }
+        ensure!(
+            deployment.succeeded,
+            "the update of {service} to {image} failed"
+        );
+    }
+    Ok(())
+}
+
+/// The document has no parameters for other flags, and ignoring one would be worse than refusing it.
+fn changes_only_images(args: &ServiceUpdateArgs) -> Result<bool> {
+    let (mut edit, flags) = (edit(args)?, &args.flags);
+    edit.set.image = None;
+    let switches = [
+        args.rollback,
+        args.check_version.is_some(),
+        flags.plan.dry_run,
+        flags.wait.detach,
+        flags.wait.wait_timeout.is_some(),
+        flags.images.with_registry_auth,
+        flags.images.no_resolve_image,
+    ];
+    Ok(edit == ServiceEdit::default() && !switches.contains(&true))
+}

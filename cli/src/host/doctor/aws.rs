@@ -1,0 +1,106 @@
+//! Checks the settings of an EC2 instance and of its Auto Scaling group.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use swarmlet_aws::{AwsError, Client, HOOK, Metadata};
+use swarmlet_proto::identity::Identity;
+use swarmlet_proto::token::ca_digest;
+use tokio::time::timeout;
+
+use super::{Case, Finding};
+
+const SUBJECT: &str = "aws";
+
+/// Five calls take about a second.
+const DEADLINE: Duration = Duration::from_secs(8);
+
+/// Finds nothing outside EC2, and nothing on an instance without a role.
+pub(super) async fn look(case: &Case) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let Some((client, metadata)) = Client::of_instance() else {
+        return findings;
+    };
+    let reason = match timeout(DEADLINE, check(case, client, metadata, &mut findings)).await {
+        Ok(Err(error)) if !matches!(error.downcast_ref(), Some(AwsError::NoRole)) => {
+            error.to_string()
+        }
+        Ok(_) => return findings,
+        Err(_) => "AWS does not answer".to_owned(),
+    };
+    findings.push(Finding::warning(
+        SUBJECT,
+        format!("cannot check the instance: {reason}"),
+        "see docs/aws.md for the IAM policy",
+    ));
+    findings
+}
+
+async fn check(
+    case: &Case,
+    client: &Client,
+    metadata: &Metadata,
+    findings: &mut Vec<Finding>,
+) -> Result<()> {
+    let instance = metadata.instance_id().await?;
+    findings.push(containers(&instance, client.hop_limit(&instance).await?));
+    if let Some(group) = client.group(&instance).await? {
+        let name = &group.name;
+        if group.checks_targets {
+            findings.push(Finding::warning(
+                SUBJECT,
+                format!("the group {name} has the health check type ELB: it terminates hosts that are drained or cannot bind a port"),
+                format!("aws autoscaling update-auto-scaling-group --auto-scaling-group-name {name} --health-check-type EC2"),
+            ));
+        }
+        if !client.hooks(&group).await?.iter().any(|hook| hook == HOOK) {
+            findings.push(Finding::warning(
+                SUBJECT,
+                format!("the group {name} has no lifecycle hook {HOOK}: it terminates hosts before they are drained"),
+                format!(
+                    "aws autoscaling put-lifecycle-hook --auto-scaling-group-name {name} --lifecycle-hook-name {HOOK} \
+                     --lifecycle-transition autoscaling:EC2_INSTANCE_TERMINATING --heartbeat-timeout 300 --default-result CONTINUE"
+                ),
+            ));
+        }
+    }
+    if let Some(name) = case
+        .record
+        .as_ref()
+        .and_then(|record| record.aws_cluster.as_ref())
+        && let Some(identity) = Identity::load(&case.layout.certificates())?
+        && let Some(record) = client.find_cluster(name).await?
+        && record.root()? != ca_digest(&identity.root)
+    {
+        findings.push(Finding::problem(
+            SUBJECT,
+            format!(
+                "the SSM parameter {} leads new hosts to another cluster",
+                name.parameter()
+            ),
+            "leave this cluster and join again; or stop the other cluster and delete the parameter",
+        ));
+    }
+    Ok(())
+}
+
+fn containers(instance: &str, hop_limit: Option<u8>) -> Finding {
+    let cause = match hop_limit {
+        Some(1) => {
+            return Finding::ok(
+                SUBJECT,
+                format!("instance {instance}, with a metadata hop limit of 1"),
+            );
+        }
+        Some(limit) => format!("the metadata hop limit is {limit}"),
+        None => "the metadata service needs no token".to_owned(),
+    };
+    Finding::warning(
+        SUBJECT,
+        format!("{cause}: any container can use the IAM role of this host, and sign as the host"),
+        format!(
+            "aws ec2 modify-instance-metadata-options --instance-id {instance} --http-tokens required \
+             --http-put-response-hop-limit 1; change the launch template as well"
+        ),
+    )
+}

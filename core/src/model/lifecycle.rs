@@ -1,0 +1,99 @@
+//! Where a node comes from, whether it may become a manager, and whether its host will go away.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::node::{Availability, Node, NodeState};
+use super::time::Timestamp;
+
+/// The part of a node that the leader needs to replace hosts without a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Lifecycle {
+    /// The id of its EC2 instance, in a cluster of `join --aws`.
+    #[serde(rename = "InstanceID", skip_serializing_if = "Option::is_none")]
+    pub instance: Option<String>,
+    /// The IAM role that it has proved when it joined.
+    #[serde(rename = "IAMRole", skip_serializing_if = "Option::is_none")]
+    pub iam_role: Option<String>,
+    /// Whether the leader may promote it, by its token or by a user's last decision. `None` leaves this to the IAM role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eligible: Option<bool>,
+    /// When it was last promoted or demoted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role_changed_at: Option<Timestamp>,
+    /// The notice in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notice: Option<Notice>,
+    /// The availability that the notice has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub availability_before: Option<Availability>,
+}
+
+/// Says that a host will go away.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Notice {
+    /// What will happen.
+    pub kind: NoticeKind,
+    /// A sentence for people.
+    pub reason: String,
+    /// When the host stops, whether or not it is ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Timestamp>,
+    /// The availability that the leader has chosen because of it.
+    #[serde(skip)]
+    pub imposes: Availability,
+}
+
+/// What will happen to a host, from the least to the most serious.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NoticeKind {
+    /// It may be stopped soon.
+    Risk,
+    /// It will be back within minutes.
+    Reboot,
+    /// It may come back at any time, or never.
+    Stop,
+    /// It will never come back.
+    Termination,
+}
+
+impl Notice {
+    /// A notice without a deadline, as a host announces it.
+    #[must_use]
+    pub fn new(kind: NoticeKind, reason: &str) -> Self {
+        Self {
+            kind,
+            reason: reason.to_owned(),
+            deadline: None,
+            imposes: Availability::Active,
+        }
+    }
+}
+
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.reason)?;
+        self.deadline.map_or(Ok(()), |at| write!(f, " at {at}"))
+    }
+}
+
+impl Node {
+    /// The label over which the leader spreads managers.
+    pub const ZONE: &str = "zone";
+
+    /// Whether its heartbeats arrive.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.status.state == NodeState::Ready
+    }
+
+    /// The kind of its notice.
+    #[must_use]
+    pub fn noticed(&self) -> Option<NoticeKind> {
+        self.lifecycle.notice.as_ref().map(|notice| notice.kind)
+    }
+}

@@ -1,0 +1,195 @@
+//! Decides what follows when a host announces that it will go away.
+
+use std::time::Duration;
+
+use crate::command::Command;
+use crate::decision::{Decision, Effect};
+use crate::model::{Availability, Node, NodeState, Notice, NoticeKind, Task, Timestamp, cut};
+use crate::state::State;
+
+/// A node writes the reason, and every manager stores it.
+const MAX_REASON_BYTES: usize = 200;
+
+/// Time for the order to stop to reach a task, and for clocks that differ.
+const MARGIN: Duration = Duration::from_secs(5);
+
+/// The command that records a node's present notice, or its end; `None` if the state has it already.
+#[must_use]
+pub fn announced(state: &State, node: &Node, notice: Option<Notice>) -> Option<Command> {
+    let notice = notice.map(|notice| Notice {
+        imposes: availability(state, node, notice.kind),
+        reason: cut(
+            notice.reason.replace(char::is_control, " "),
+            MAX_REASON_BYTES,
+        ),
+        ..notice
+    });
+    (notice != node.lifecycle.notice).then(|| Command::SetNotice {
+        id: node.id.clone(),
+        notice,
+    })
+}
+
+fn availability(state: &State, node: &Node, kind: NoticeKind) -> Availability {
+    let others = || {
+        state
+            .nodes()
+            .filter(|other| other.is_ready() && other.id != node.id)
+    };
+    let warned = 1 + others().filter(|other| other.noticed().is_some()).count();
+    let has_data = state.volumes().any(|volume| volume.node == node.id);
+    let has_refuge = others().any(|other| other.spec.availability == Availability::Active);
+    match kind {
+        // Spot instances of one pool are warned together, and most of them stay. Tasks must still have a place to start.
+        NoticeKind::Risk if has_data || warned * 3 > 1 + others().count() => Availability::Active,
+        NoticeKind::Risk => Availability::Pause,
+        NoticeKind::Reboot if !has_refuge => Availability::Active,
+        _ => Availability::Drain,
+    }
+}
+
+/// Whether the cluster no longer needs a node: it has neither a task nor a vote.
+#[must_use]
+pub fn is_vacant(state: &State, node: &Node) -> bool {
+    node.manager.is_none() && !state.tasks_on(&node.id).any(Task::is_live)
+}
+
+/// Whether a task must be told to stop now, so that it gets its grace period before its host stops.
+pub(crate) fn is_last_call(state: &State, task: &Task, now: Timestamp) -> bool {
+    let is_late = || {
+        let deadline = state
+            .node(task.node.as_ref()?)?
+            .lifecycle
+            .notice
+            .as_ref()?
+            .deadline?;
+        Some(deadline.since(now) <= task.spec.container()?.settings.stop_grace_period() + MARGIN)
+    };
+    is_late() == Some(true)
+}
+
+/// Removes the nodes of terminated hosts. A manager loses its vote first.
+pub fn clean_up(state: &State) -> impl Iterator<Item = Decision> {
+    let gone = state.nodes().filter(|node| {
+        node.noticed() == Some(NoticeKind::Termination)
+            && node.status.state == NodeState::Down
+            && node.manager.is_none()
+    });
+    gone.map(|node| {
+        Decision::new(
+            Command::RemoveNode {
+                id: node.id.clone(),
+            },
+            Effect::Removed,
+            "its host was terminated",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use Availability::{Active, Drain, Pause};
+    use NoticeKind::{Reboot, Risk, Stop, Termination};
+
+    use super::*;
+    use crate::drain::{self, Acks, NodeAck};
+    use crate::model::TaskState;
+    use crate::testing::{World, ingress, node_id, spec, volume};
+
+    #[test]
+    fn the_end_of_a_notice_restores_what_the_user_chose() {
+        let mut world = World::new(2);
+        world.availability(1, Pause);
+        assert_eq!(
+            [Some(Reboot), Some(Stop), None].map(|kind| world.notice(1, kind)),
+            [Drain, Drain, Pause]
+        );
+        world.notice(1, Some(Reboot));
+        world.availability(1, Active);
+        assert_eq!(
+            [Some(Reboot), None].map(|kind| world.notice(1, kind)),
+            [Active, Active]
+        );
+        world.availability(1, Drain);
+        assert_eq!(
+            [Some(Risk), None].map(|kind| world.notice(1, kind)),
+            [Drain, Drain]
+        );
+        assert_eq!(
+            world.notice(2, Some(Reboot)),
+            Active,
+            "no other node takes tasks"
+        );
+    }
+
+    #[test]
+    fn a_risk_leaves_tasks_a_place_to_start() {
+        let mut world = World::new(3);
+        assert_eq!(
+            [1, 2, 1].map(|node| world.notice(node, Some(Risk))),
+            [Pause, Active, Active]
+        );
+
+        let mut world = World::new(3);
+        let mut database = spec("db", 1);
+        database.task.containers[0].mounts.push(volume("data"));
+        world.create(1, database);
+        world.settle();
+        let home = (1..=3).find(|&node| world.members()[0].node == Some(node_id(node)));
+        assert_eq!(world.notice(home.unwrap(), Some(Risk)), Active);
+    }
+
+    #[test]
+    fn only_terminated_hosts_are_removed_once_they_are_off() {
+        let mut world = World::new(3);
+        world.notice(2, Some(Termination));
+        world.notice(3, Some(Stop));
+        world.node_is(3, NodeState::Down);
+        assert_eq!(clean_up(&world.state).count(), 0);
+        world.node_is(2, NodeState::Down);
+        let commands: Vec<Command> = clean_up(&world.state).map(Into::into).collect();
+        assert_eq!(commands, [Command::RemoveNode { id: node_id(2) }]);
+    }
+
+    #[test]
+    fn a_long_drain_ends_in_time_for_the_grace_period() {
+        let mut world = World::new(1);
+        let mut web = spec("web", 1);
+        web.ports.push(ingress(80, 80));
+        web.lb.drain_timeout = Some(Duration::from_secs(600));
+        world.create(1, web);
+        world.settle();
+        world.run_all();
+        let (node, task) = (node_id(1), world.members()[0].id.clone());
+        let notice = Notice {
+            deadline: Some(world.now.after(Duration::from_secs(120))),
+            ..Notice::new(Termination, "")
+        };
+        world.ok(Command::SetNotice {
+            id: node.clone(),
+            notice: Some(notice),
+        });
+        world.ok(Command::DrainTask { id: task.clone() });
+        let mut acks = Acks::default();
+        acks.hear(
+            &node,
+            NodeAck {
+                version: world.state.version(),
+                active: [(task.clone(), 1)].into(),
+            },
+        );
+        let stops = |seconds| {
+            drain::advance(
+                &world.state,
+                &acks,
+                world.now.after(Duration::from_secs(seconds)),
+            )
+            .len()
+        };
+        assert_eq!([104, 105].map(stops), [0, 1]);
+        let vacant = |world: &World| is_vacant(&world.state, world.state.node(&node).unwrap());
+        assert!(!vacant(&world));
+        world.report(&task, TaskState::Shutdown);
+        assert!(vacant(&world));
+    }
+}

@@ -1,0 +1,233 @@
+//! Watches for the notices of an EC2 instance, and takes the host out of service in time.
+//!
+//! Three loops run side by side, so that neither AWS nor the managers can hold up the other's part. They outlive changes
+//! of the node's role.
+
+use std::future::pending;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow};
+use swarmlet_aws::{Client, Departure, Metadata};
+use swarmlet_core::model::{Notice, NoticeKind, Role};
+use swarmlet_proto::transport::channel;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::notices_client::NoticesClient;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::layout::Layout;
+use crate::view::{Active, Phase, Views};
+
+/// A spot notice leaves two minutes, and the metadata service is local.
+const POLL: Duration = Duration::from_secs(2);
+
+/// Pause between calls of the APIs, whose limits apply to the whole account.
+const API_POLL: Duration = Duration::from_secs(5);
+
+/// How often a node without managers reads the cluster's parameter.
+const SEARCH: Duration = Duration::from_secs(10);
+
+/// Limit for the leader's answer; longer than an election.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+struct Instance<'a> {
+    client: &'a Client,
+    metadata: &'a Metadata,
+    views: &'a Views,
+    /// Set once the instance is certain to be terminated.
+    termination: watch::Sender<Option<Notice>>,
+    /// Whether the cluster no longer needs the node.
+    vacant: watch::Sender<bool>,
+}
+
+/// Never ends. Does nothing outside EC2.
+pub(crate) async fn run(views: &Views, layout: &Layout) {
+    if let Some((client, metadata)) = Client::of_instance() {
+        let instance = Instance {
+            client,
+            metadata,
+            views,
+            termination: watch::Sender::default(),
+            vacant: watch::Sender::default(),
+        };
+        tokio::join!(
+            instance.announce(),
+            instance.depart(),
+            instance.search(layout)
+        );
+    }
+    pending().await
+}
+
+impl Instance<'_> {
+    /// Repeats a notice to the leader for as long as it lasts, and says once that there is none.
+    async fn announce(&self) {
+        let mut log = FailureLog::new("cannot pass on the notices of EC2");
+        let (mut last, mut all_clear_for) = (None, None);
+        loop {
+            let round = async {
+                let notice = self.notice().await?;
+                if notice != last {
+                    tracing::warn!(
+                        notice = notice.as_ref().map(ToString::to_string),
+                        "the notice of this host has changed"
+                    );
+                    (last, all_clear_for) = (notice.clone(), None);
+                }
+                let phase = self.views.now();
+                let Some(active) = phase.active() else {
+                    self.vacant.send_replace(matches!(phase, Phase::Inactive));
+                    return Ok(());
+                };
+                let node = Some((active.node.clone(), active.role));
+                if all_clear_for != node {
+                    self.vacant.send_replace(
+                        self.tell(active, notice.as_ref()).await? && notice.is_some(),
+                    );
+                    all_clear_for = node.filter(|_| notice.is_none());
+                }
+                Ok(())
+            };
+            log.note(round.await);
+            sleep(POLL).await;
+        }
+    }
+
+    async fn notice(&self) -> Result<Option<Notice>> {
+        let notice = self.metadata.notice(self.client.now()).await?;
+        let is_final = notice
+            .as_ref()
+            .is_some_and(|notice| notice.kind == NoticeKind::Termination);
+        if is_final && self.termination.borrow().is_none() {
+            // Before the leader drains the node.
+            self.views.hide_drain();
+            self.vacant.send_replace(false);
+            self.termination.send_replace(notice.clone());
+        }
+        Ok(notice)
+    }
+
+    /// Returns whether the node is vacant.
+    async fn tell(&self, active: &Active, notice: Option<&Notice>) -> Result<bool> {
+        let request = v1::AnnounceRequest {
+            notice: notice.map(Into::into),
+            instance: self.metadata.instance_id().await?,
+            zone: self.metadata.zone().await?,
+        };
+        let manager = active
+            .agent
+            .connected()
+            .borrow()
+            .manager
+            .context("the node has no session with a manager")?;
+        let mut client = NoticesClient::new(channel(manager, &active.identities, Role::Manager));
+        let answer = timeout(DEADLINE, client.announce(request))
+            .await
+            .context("the manager does not respond")?;
+        Ok(answer
+            .map_err(|status| anyhow!("{}", status.message()))?
+            .into_inner()
+            .vacant)
+    }
+
+    /// Waits for the termination, leaves the load balancers, and completes the lifecycle action.
+    async fn depart(&self) -> Option<()> {
+        let notice = self
+            .termination
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await
+            .ok()?
+            .clone()?;
+        let mut log =
+            FailureLog::new("cannot leave the load balancers and the Auto Scaling group yet");
+        let departure = loop {
+            let begin = async {
+                Ok(Departure::begin(
+                    self.client,
+                    &self.metadata.instance_id().await?,
+                    Instant::now(),
+                )
+                .await?)
+            };
+            let begun = log.note(begin.await);
+            // A notice without a deadline comes from the group, which deregisters the instance itself.
+            let is_deregistered = match &begun {
+                Some(departure) => departure.as_ref().is_some_and(Departure::has_deregistered),
+                None => notice.deadline.is_none(),
+            };
+            match is_deregistered {
+                true => self.views.hide_drain(),
+                false => self.views.show_drain(),
+            }
+            match begun {
+                Some(departure) => break departure?,
+                None => sleep(API_POLL).await,
+            }
+        };
+        loop {
+            self.vacant
+                .subscribe()
+                .wait_for(|vacant| *vacant)
+                .await
+                .ok()?;
+            let completed = departure.complete(self.client, Instant::now()).await;
+            if log.note(completed.map_err(Into::into)) == Some(true) {
+                tracing::info!("this host is drained, and has completed its lifecycle action");
+                return Some(());
+            }
+            sleep(API_POLL).await;
+        }
+    }
+
+    /// Finds the managers of a node that was off while all of them were replaced. Its own root still authenticates them.
+    async fn search(&self, layout: &Layout) {
+        let mut log = FailureLog::new("cannot read the managers from the cluster's parameter");
+        loop {
+            sleep(SEARCH).await;
+            let phase = self.views.now();
+            let Some(active) = phase
+                .active()
+                .filter(|active| active.agent.connected().borrow().manager.is_none())
+            else {
+                continue;
+            };
+            let round = async {
+                if let Some(name) = layout.load()?.and_then(|record| record.aws_cluster)
+                    && let Some(record) = self.client.find_cluster(&name).await?
+                {
+                    active.agent.suggest(
+                        record
+                            .managers
+                            .iter()
+                            .map(|manager| manager.address)
+                            .collect(),
+                    );
+                }
+                Ok(())
+            };
+            log.note(round.await);
+        }
+    }
+}
+
+/// Logs the failure of a repeated step only if it is new.
+struct FailureLog {
+    what: &'static str,
+    last: Option<String>,
+}
+
+impl FailureLog {
+    fn new(what: &'static str) -> Self {
+        Self { what, last: None }
+    }
+
+    fn note<T>(&mut self, result: Result<T>) -> Option<T> {
+        let error = result.as_ref().err().map(|error| format!("{error:#}"));
+        if error.is_some() && error != self.last {
+            tracing::warn!(error, "{}", self.what);
+        }
+        self.last = error;
+        result.ok()
+    }
+}

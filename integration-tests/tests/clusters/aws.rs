@@ -1,0 +1,8 @@
+//! Hosts as EC2 instances, with a fake of AWS.
+
+mod deploy;
+mod fleet;
+mod moto;
+mod refresh;
+mod scaling;
+mod trust;

@@ -1,0 +1,94 @@
+//! What the leader of a cluster of `join --aws` does in AWS. Nothing else waits for it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swarmlet_aws::{Client, ClusterRecord};
+use swarmlet_core::model::{NodeId, NodeState, Notice, NoticeKind};
+use swarmlet_core::notices;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::leader::{self, leads};
+use crate::raft::Raft;
+
+/// How often the state is compared with what AWS was told.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// How often an unchanged parameter is checked. A user may have deleted it.
+const CHECK: Duration = Duration::from_secs(60);
+
+/// Pause after a failed call. The limits of AWS apply to the whole account.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// The longest pause between two questions about an instance. It may be stopped for months.
+const ASK_AT_LEAST: Duration = Duration::from_secs(600);
+
+pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
+    if let Some((client, _)) = Client::of_instance() {
+        let work = async { tokio::join!(publish(&raft, client), find_terminated(&raft, client)) };
+        stop.run_until_cancelled(work).await;
+    }
+}
+
+/// Keeps the managers in the cluster's parameter up to date.
+async fn publish(raft: &Raft, client: &Client) {
+    let (mut published, mut at) = (None, Instant::now());
+    loop {
+        sleep(ROUND).await;
+        let Some((name, record)) = ClusterRecord::of(&raft.state()).filter(|_| leads(raft)) else {
+            published = None;
+            continue;
+        };
+        if published.as_ref() == Some(&record) && at.elapsed() < CHECK {
+            continue;
+        }
+        match client.publish_cluster(&name, &record).await {
+            Ok(()) => (published, at) = (Some(record), Instant::now()),
+            Err(error) => {
+                tracing::error!(%error, "cannot publish the managers: new hosts may not find this cluster");
+                published = None;
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+/// Finds hosts that were terminated without a notice. Waiting 10 minutes for each manager could cost the quorum.
+async fn find_terminated(raft: &Raft, client: &Client) {
+    let mut paused: BTreeMap<NodeId, Instant> = BTreeMap::new();
+    loop {
+        sleep(ROUND).await;
+        paused.retain(|_, until| *until > Instant::now());
+        let state = raft.state();
+        let down = state.nodes().filter(|node| {
+            node.status.state == NodeState::Down
+                && node.noticed() != Some(NoticeKind::Termination)
+                && !paused.contains_key(&node.id)
+        });
+        let down = down.filter_map(|node| Some((node, node.lifecycle.instance.as_ref()?)));
+        let Some((node, instance)) = down
+            .max_by_key(|(node, _)| node.manager.is_some())
+            .filter(|_| leads(raft))
+        else {
+            continue;
+        };
+        let pause = (raft.now().since(node.status.since) / 4).clamp(RETRY, ASK_AT_LEAST);
+        paused.insert(node.id.clone(), Instant::now() + pause);
+        match client.is_terminated(instance).await {
+            Ok(false) => {}
+            Ok(true) => {
+                let notice =
+                    Notice::new(NoticeKind::Termination, "EC2 has terminated the instance");
+                let decisions =
+                    Vec::from_iter(notices::announced(&state, node, Some(notice)).map(Into::into));
+                if let Err(error) = leader::propose(raft, &state, decisions).await {
+                    tracing::warn!(instance, %error, "cannot record a termination yet");
+                }
+            }
+            Err(error) => {
+                tracing::warn!(instance, %error, "cannot tell whether an instance was terminated")
+            }
+        }
+    }
+}
