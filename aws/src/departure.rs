@@ -26,6 +26,7 @@ pub struct Departure {
     group: Group,
     /// New connections may arrive until then.
     busy_until: Instant,
+    has_deregistered: bool,
 }
 
 impl Departure {
@@ -36,13 +37,19 @@ impl Departure {
         };
         let mut departure = Self {
             instance: instance.to_owned(),
+            has_deregistered: !group.target_groups.is_empty(),
             group,
             busy_until: now,
         };
         for arn in &departure.group.target_groups {
             // The group itself does this before a termination, but not before a spot interruption.
             match client.xml(departure.about("DeregisterTargets", arn)).await {
-                Err(error) if !error.is("InvalidTarget") => return Err(error),
+                Err(error) if error.is_transient() => return Err(error),
+                // A target group that the policy does not cover must not hold up the others.
+                Err(error) if !error.is("InvalidTarget") => {
+                    tracing::warn!(arn, %error, "cannot leave a target group");
+                    departure.has_deregistered = false;
+                }
                 _ => {}
             }
             let call = Call::query(
@@ -62,10 +69,10 @@ impl Departure {
         Ok(Some(departure))
     }
 
-    /// Whether any load balancer was told. Otherwise they learn of the departure only from the health page.
+    /// Whether there are load balancers, and all were told. Otherwise they learn of the departure from the health page.
     #[must_use]
     pub fn has_deregistered(&self) -> bool {
-        !self.group.target_groups.is_empty()
+        self.has_deregistered
     }
 
     /// Completes the lifecycle action if the load balancers no longer use the instance. Returns whether it did.

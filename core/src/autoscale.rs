@@ -104,6 +104,8 @@ struct Load {
     settings: Autoscale,
     replicas: u32,
     tasks: u128,
+    /// Tasks that fit on no node. They are known to use nothing.
+    unplaced: u128,
     /// In hundredths of a percent.
     total: u128,
 }
@@ -127,10 +129,14 @@ impl Load {
         let (tasks, sum) = counted.fold((0, 0), |(tasks, sum), one| {
             (tasks + 1, sum + u128::from(one.nano_cpus))
         });
+        let unplaced = state
+            .tasks_of(&service.id)
+            .filter(|task| task.is_member() && task.node.is_none());
         (tasks > 0).then(|| Self {
             settings,
             replicas,
             tasks,
+            unplaced: unplaced.count() as u128,
             total: sum * 10_000 / unit,
         })
     }
@@ -148,7 +154,7 @@ impl Load {
         if needed_at(100) > self.replicas {
             return Some((Trend::Out, needed_at(100)));
         }
-        let is_complete = self.tasks >= self.replicas.into();
+        let is_complete = self.tasks + self.unplaced >= self.replicas.into();
         (is_complete && needed_at(IN_BELOW) < self.replicas).then(|| (Trend::In, self.replicas - 1))
     }
 

@@ -180,6 +180,10 @@ impl<'a> Seats<'a> {
                 self.now.since(node.created_at),
             )
         })?;
+        // A candidate that keeps failing must not use up the time of a notice.
+        if self.is_resting(best) && self.resignation(holders).is_some() {
+            return None;
+        }
         Some(set_role(
             best,
             Role::Manager,
@@ -222,10 +226,18 @@ impl<'a> Seats<'a> {
         } else {
             NoticeKind::Stop
         };
+        // A manager that is gone blocks the resignation of another one, and the promotion of a host with its address.
+        let is_in_the_way = |old: &Node| {
+            let is_heir =
+                |new: &Node| new.is_ready() && new.description.address == old.description.address;
+            wanted(self.state) > 0
+                && self.urgency(old) == Urgency::Gone
+                && (holders.iter().any(|node| is_stopping(node)) || self.state.nodes().any(is_heir))
+        };
         let leaving: Vec<_> = holders
             .iter()
             .copied()
-            .filter(|node| node.noticed() >= Some(least))
+            .filter(|node| node.noticed() >= Some(least) || is_in_the_way(node))
             .collect();
         let old = self.weakest(&leaving, None)?;
         let others = || {
@@ -235,12 +247,16 @@ impl<'a> Seats<'a> {
         };
         let is_safe =
             others().any(|node| !is_stopping(node)) && others().count() * 2 > holders.len() - 1;
-        let notice = old.lifecycle.notice.as_ref()?;
+        let cause = old
+            .lifecycle
+            .notice
+            .as_ref()
+            .map_or("it is down".to_owned(), ToString::to_string);
         is_safe.then(|| {
             set_role(
                 old,
                 Role::Worker,
-                &format!("{notice}, and no node can take its seat"),
+                &format!("{cause}, and no node can take its seat"),
             )
         })
     }

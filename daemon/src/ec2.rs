@@ -52,7 +52,7 @@ pub(crate) async fn run(views: &Views, layout: &Layout) {
         };
         tokio::join!(
             instance.announce(),
-            instance.depart(),
+            instance.depart(layout),
             instance.search(layout)
         );
     }
@@ -131,7 +131,7 @@ impl Instance<'_> {
     }
 
     /// Waits for the termination, leaves the load balancers, and completes the lifecycle action.
-    async fn depart(&self) -> Option<()> {
+    async fn depart(&self, layout: &Layout) -> Option<()> {
         let notice = self
             .termination
             .subscribe()
@@ -141,6 +141,11 @@ impl Instance<'_> {
             .clone()?;
         let mut log =
             FailureLog::new("cannot leave the load balancers and the Auto Scaling group yet");
+        // A host that has joined with a token may be behind balancers of which its group knows nothing.
+        let is_managed = log
+            .note(layout.load())
+            .flatten()
+            .is_some_and(|record| record.aws_cluster.is_some());
         let departure = loop {
             let begin = async {
                 Ok(Departure::begin(
@@ -154,7 +159,7 @@ impl Instance<'_> {
             // A notice without a deadline comes from the group, which deregisters the instance itself.
             let is_deregistered = match &begun {
                 Some(departure) => departure.as_ref().is_some_and(Departure::has_deregistered),
-                None => notice.deadline.is_none(),
+                None => is_managed && notice.deadline.is_none(),
             };
             match is_deregistered {
                 true => self.views.hide_drain(),

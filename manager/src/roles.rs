@@ -33,23 +33,14 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
         loop {
             let state = states.borrow_and_update().clone();
             let leads = leadership.borrow_and_update().is_self;
-            match demoted(&state, raft.raft_id()).filter(|_| leads) {
-                Some((node, manager)) => {
-                    if !withdraw(&raft, node, manager).await {
-                        sleep(RETRY).await;
-                    }
-                }
-                None if leads && seats(&raft, &state).next().is_some() => {
-                    if !fill_seats(&raft).await.is_ok_and(|accepted| accepted > 0) {
-                        sleep(RETRY).await;
-                    }
-                }
-                None => tokio::select! {
-                    // Neither the time nor the voters are part of the state.
-                    () = sleep(RETRY), if leads => {}
-                    changed = states.changed() => if changed.is_err() { return },
-                    changed = leadership.changed() => if changed.is_err() { return },
-                },
+            if leads && advance(&raft, &state).await {
+                continue;
+            }
+            tokio::select! {
+                // Neither the time nor the voters are part of the state.
+                () = sleep(RETRY), if leads => {}
+                changed = states.changed() => if changed.is_err() { return },
+                changed = leadership.changed() => if changed.is_err() { return },
             }
         }
     };
@@ -57,6 +48,26 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
         () = stop.cancelled() => {}
         () = work => {}
     }
+}
+
+/// Takes one step, or pauses after a failure. Returns `false` if nothing is to be done.
+///
+/// A demotion can fail until another one is complete, or until a new manager votes. It therefore holds up neither.
+async fn advance(raft: &Raft, state: &State) -> bool {
+    let demoted = demoted(state, raft.raft_id());
+    for (node, manager) in &demoted {
+        if withdraw(raft, node, manager).await {
+            return true;
+        }
+    }
+    let is_due = seats(raft, state).next().is_some();
+    if !is_due && demoted.is_empty() {
+        return false;
+    }
+    if !is_due || !fill_seats(raft).await.is_ok_and(|accepted| accepted > 0) {
+        sleep(RETRY).await;
+    }
+    true
 }
 
 fn seats<'a>(raft: &Raft, state: &'a State) -> Seats<'a> {
@@ -106,14 +117,16 @@ pub(crate) async fn give_vote(
     }
 }
 
-/// Returns a manager that is to be demoted. The leader `own` comes last: it must first transfer its leadership, and
-/// must not transfer it to a manager that is to be demoted as well.
-fn demoted(state: &State, own: u64) -> Option<(&NodeId, &ManagerInfo)> {
+/// Returns the managers to demote now. The leader `own` waits for the others: it must not transfer its leadership
+/// to a manager that is to be demoted as well.
+fn demoted(state: &State, own: u64) -> Vec<(&NodeId, &ManagerInfo)> {
     let managers = state.nodes().filter_map(|node| {
         let manager = node.manager.as_ref()?;
         (node.spec.role == Role::Worker).then_some((&node.id, manager))
     });
-    managers.min_by_key(|(_, manager)| manager.raft_id == own)
+    let (leader, others): (Vec<_>, Vec<_>) =
+        managers.partition(|(_, manager)| manager.raft_id == own);
+    if others.is_empty() { leader } else { others }
 }
 
 /// Returns whether the demotion is complete. The next leader completes the demotion of the current one.

@@ -221,3 +221,10 @@ fn the_number_of_tasks_belongs_to_the_autoscaler() {
         "replicated mode",
     );
 }
+
+#[test]
+fn tasks_that_fit_on_no_node_are_removed_after_the_load() {
+    let mut case = Case::new(2, |spec| spec.task.placement.max_replicas = 1);
+    assert_eq!(case.run(8, &[100; 2]), 4);
+    assert_eq!(case.run(400, &[0; 4]), 2);
+}

@@ -278,3 +278,23 @@ fn after_any_notices_the_seats_come_to_rest_in_three_zones() {
         assert_eq!((zones.len(), first), (3, later), "seed {seed}");
     }
 }
+
+#[test]
+fn a_broken_candidate_does_not_prevent_a_resignation() {
+    let mut fleet = Fleet::new("abcc");
+    fleet.0.notice(3, Some(Termination));
+    assert!(fleet.step().starts_with("n4 manager"));
+    fleet.0.pass(URGENT_PROMOTION);
+    assert!(fleet.step().starts_with("n4 worker"));
+    assert!(fleet.step().starts_with("n3 worker"));
+}
+
+#[test]
+fn a_manager_that_is_gone_resigns_before_another_one_stops() {
+    let mut fleet = Fleet::new("abc");
+    fleet.0.node_is(2, NodeState::Down);
+    fleet.0.pass(KEPT_FOR);
+    assert_eq!(fleet.settle(), "n1 n2 n3");
+    fleet.0.notice(3, Some(Termination));
+    assert_eq!(fleet.settle(), "n1");
+}

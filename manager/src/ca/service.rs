@@ -82,9 +82,10 @@ impl CaService {
             return Ok((spec, lifecycle));
         };
         self.check_limit(source)?;
+        // It counts in advance, or a client could make many attempts at once. An instance needs only one.
+        self.limit.failed(source, Instant::now());
         let verified = iam::verify(cluster, proof, &request.csr, source).await;
         let (caller, zone) = verified.inspect_err(|status| {
-            self.limit.failed(source, Instant::now());
             tracing::warn!(%source, reason = status.message(), "refused an instance");
         })?;
         // The instance has left, or has not received the answer to an earlier attempt.

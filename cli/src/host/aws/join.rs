@@ -10,7 +10,7 @@ use swarmlet_aws::{
     AwsError, Client as Aws, ClusterName, ClusterRecord, Metadata, RecordedManager,
 };
 use swarmlet_core::model::{Availability, AwsTrust, ClusterSpec, NoticeKind};
-use swarmlet_proto::token::JoinToken;
+use swarmlet_proto::token::{JoinToken, ca_digest};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
@@ -40,6 +40,8 @@ struct Joiner<'a> {
     spec: ClusterSpec,
     /// The empty cluster that this host has made. It counts only once it is in the parameter.
     offered: Option<ClusterRecord>,
+    /// Whether the daemon was asked for a cluster. Its answer may have been lost.
+    has_asked: bool,
 }
 
 pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &Path) -> Result<()> {
@@ -52,7 +54,10 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
     };
     spec.validate()?;
     let (client, _) = start::ensure(socket, &args.daemon).await?;
-    if client.info().await?.state != "inactive" {
+    // A host that was restored from a backup still has to complete its launch hook.
+    if client.info().await?.state != "inactive"
+        && !manages(&client, aws, name).await.is_ok_and(|does| does)
+    {
         bail!(swarmlet_daemon::ACTIVE);
     }
     let mut joiner = Joiner {
@@ -63,6 +68,7 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
         metadata,
         spec,
         offered: None,
+        has_asked: false,
     };
     let (begun, mut pause, mut told) = (Instant::now(), PAUSE.0, String::new());
     loop {
@@ -92,9 +98,29 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
     }
 }
 
+/// Whether the node is a manager of the named cluster.
+async fn manages(client: &Client, aws: &Aws, name: &ClusterName) -> Result<bool> {
+    let own = call_within(
+        JOIN_DEADLINE,
+        client
+            .control()
+            .inspect_cluster(v1::InspectClusterRequest {}),
+    )
+    .await?;
+    let root = aws
+        .find_cluster(name)
+        .await?
+        .map(|record| record.root())
+        .transpose()?;
+    Ok(root == Some(ca_digest(&own.root)))
+}
+
 impl Joiner<'_> {
     /// Returns what the host did.
     async fn attempt(&mut self) -> Result<&'static str> {
+        if self.has_asked && self.offered.is_none() {
+            self.discard().await?;
+        }
         let record = match self.aws.find_cluster(self.name).await? {
             Some(record) => record,
             None => self.offer().await?,
@@ -162,7 +188,10 @@ impl Joiner<'_> {
     async fn offer(&mut self) -> Result<ClusterRecord> {
         let own = match self.offered.clone() {
             Some(own) => own,
-            None => self.init().await?,
+            None => {
+                self.has_asked = true;
+                self.init().await?
+            }
         };
         let claimed = self
             .aws
@@ -222,7 +251,7 @@ impl Joiner<'_> {
         if client.info().await?.state != "inactive" {
             request_leave(v1::LeaveRequest { force: true }, &client, self.socket).await?;
         }
-        self.offered = None;
+        (self.offered, self.has_asked) = (None, false);
         Ok(())
     }
 
