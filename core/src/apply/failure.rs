@@ -2,7 +2,7 @@
 
 use super::Change;
 use crate::changed::Changed;
-use crate::model::{TaskId, TaskState, TaskStatus};
+use crate::model::{RestartCondition, TaskId, TaskState, TaskStatus};
 use crate::state::State;
 
 /// Counts the end of a task as a failure of its update. Only the first attempt of a slot counts, if it ends before
@@ -15,10 +15,11 @@ pub(super) fn note_end(
 ) -> Option<Changed> {
     let task = state.task(id)?;
     let service = state.service(&task.service).filter(|s| s.is_updating())?;
-    let failed = matches!(
-        task.status.state,
-        TaskState::Complete | TaskState::Failed | TaskState::Rejected
-    );
+    let failed = match task.status.state {
+        // Cron tools start each run with an update, and the task may end at once.
+        TaskState::Complete => task.spec.restart.condition() == RestartCondition::Any,
+        state => matches!(state, TaskState::Failed | TaskState::Rejected),
+    };
     let early = before.state < TaskState::Running
         || change.at.since(before.at) < service.update_config().monitor();
     let first = task.restart.failures == 0 && task.spec_version == service.spec_version;

@@ -11,8 +11,8 @@ fn an_update_is_complete_when_its_task_has_done_its_work() {
     world.run_all();
     world.settle();
     let new = world.members().remove(0);
-    world.pass(Duration::from_secs(5));
     world.report(&new.id, TaskState::Complete);
+    world.pass(Duration::from_secs(5));
     stop_all(&mut world);
     let service = world.state.service(&service_id(1)).unwrap();
     let status = service.update_status.as_ref().unwrap();
