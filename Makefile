@@ -47,7 +47,8 @@ check: ## Formatting, lints, licences.
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 	$(MAKE) --no-print-directory deny
 
-fuzz: ## Each fuzz target of the balancer for 60 s (FOR=N); needs cargo-fuzz and a nightly compiler.
+fuzz: ## Random requests for the Docker API, then each target of the balancer for 60 s (FOR=N; needs cargo-fuzz and nightly).
+	PROPTEST_CASES=10000 $(TEST) --lib spec::fuzz
 	@command -v cargo-fuzz >/dev/null || { echo "cargo-fuzz is missing: run cargo install cargo-fuzz --locked"; exit 1; }
 	@$(CARGO) +nightly --version >/dev/null 2>&1 || { echo "the nightly compiler is missing: run rustup toolchain install nightly"; exit 1; }
 	cd lb && for target in $(FUZZ_TARGETS); do \

@@ -48,6 +48,8 @@ const LEAVE_DEADLINE: Duration = Duration::from_secs(120);
 pub struct AgentConfig {
     /// The agent's own directory, an absolute path. It is created if missing.
     pub data_dir: PathBuf,
+    /// The daemon's socket for Docker's API.
+    pub docker_socket: PathBuf,
     /// The node's identifier.
     pub node: NodeId,
     /// The node's cluster.
@@ -115,6 +117,7 @@ impl AgentConfig {
             advertise: self.local,
             dir: self.data_dir.join("tasks"),
             files: plain_files::directory(&self.node),
+            docker_socket: self.docker_socket.clone(),
         }
     }
 }

@@ -68,6 +68,7 @@ fn setup(node: u128) -> Option<Setup> {
             advertise: "127.0.0.1".parse().unwrap(),
             dir: directory.path().into(),
             files: None,
+            docker_socket: "docker.sock".into(),
         },
         _directory: directory,
     })

@@ -41,6 +41,7 @@ impl Setup {
             advertise: "127.0.0.1".parse().unwrap(),
             dir: dir.path().join("tasks"),
             files: Some(dir.path().join("files")),
+            docker_socket: "docker.sock".into(),
         };
         Self {
             dir,

@@ -35,6 +35,7 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) -> bool {
         "oom_score_adj" => settings.oom_score_adj = field.number(),
         "pid" => settings.pid = text(),
         "privileged" => settings.privileged = field.flag(),
+        "x-docker-socket" => settings.docker_socket = field.flag(),
         "read_only" => settings.read_only = field.flag(),
         "runtime" => settings.runtime = text(),
         "security_opt" => {

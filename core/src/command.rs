@@ -186,6 +186,15 @@ pub enum Command {
         /// Whether it may replace the current version of this name. An equal one stays.
         replace: bool,
     },
+    /// Replaces the labels of a secret or a config.
+    LabelFile {
+        /// The version of its content.
+        id: FileId,
+        /// The version that the client has read.
+        expected: Version,
+        /// All labels.
+        labels: BTreeMap<String, String>,
+    },
     /// Removes a secret or a config that no service uses.
     RemoveFile {
         /// The version.

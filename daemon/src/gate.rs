@@ -38,7 +38,8 @@ pub(crate) async fn control(State(views): State<Views>, request: Request) -> Res
     }
 }
 
-fn manager(phase: &Phase) -> Result<tonic::service::Routes, Status> {
+/// The services of the node's manager, or the reason why it has none.
+pub(crate) fn manager(phase: &Phase) -> Result<tonic::service::Routes, Status> {
     match phase {
         Phase::Active(active) => match (active.expelled(), &active.manager) {
             (Some(expelled), _) => Err(Status::failed_precondition(expelled)),

@@ -7,13 +7,14 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use futures_util::stream::{self, StreamExt};
 use rustix::process::{Signal, kill_process};
-use swarmlet_agent::runtime::{self, Runtime, Scope, plain_files};
+use swarmlet_agent::runtime::{self, Runtime, Scope, plain_files, socket_relay};
 use swarmlet_core::model::TaskId;
 use swarmlet_proto::identity::Identity;
 use tokio::time::{Instant, sleep, timeout};
@@ -141,7 +142,10 @@ async fn stop_tasks(layout: &Layout, record: &NodeRecord) -> Result<usize> {
         advertise: record.advertise.ip(),
         dir: layout.agent().join("tasks"),
         files: plain_files::directory(&identity.node),
+        // No task starts.
+        docker_socket: PathBuf::new(),
     };
+    socket_relay::stop(&scope).context("cannot stop the relay of the Docker socket")?;
     let stopped = timeout(TASKS_DEADLINE, stop_all(runtime, scope)).await;
     stopped.unwrap_or_else(|_| {
         bail!(

@@ -11,6 +11,7 @@ mod balancer;
 mod core_dump;
 mod daemon;
 mod denied;
+mod docker_api;
 mod ec2;
 mod files;
 mod force_new_cluster;

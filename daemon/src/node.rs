@@ -12,6 +12,7 @@ mod restore;
 mod voter;
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,6 +69,7 @@ struct Parts {
     balancer: Option<Balancer>,
     /// Whether a new balancer runs in its own systemd unit.
     lb_unit: bool,
+    docker_socket: PathBuf,
     /// Stops the parts that are already running.
     stop: CancellationToken,
 }
@@ -83,6 +85,7 @@ impl Node {
             manager,
             balancer,
             lb_unit,
+            docker_socket,
             stop,
         } = parts;
         let balancer = match balancer {
@@ -103,6 +106,7 @@ impl Node {
         let identity = identities.identity();
         let config = AgentConfig {
             data_dir: layout.agent(),
+            docker_socket,
             node: identity.node.clone(),
             cluster: identity.cluster.clone(),
             advertise: facts.advertise,

@@ -16,7 +16,8 @@ use crate::layout::Layout;
 use crate::settings::Settings;
 use crate::view::{Phase, Views};
 use crate::{
-    core_dump, denied, ec2, files, http, local_service, logging, pid_file, ports, role, sysctl,
+    core_dump, denied, docker_api, ec2, files, http, local_service, logging, pid_file, ports, role,
+    sysctl,
 };
 
 /// How long a daemon that `init` or `join` has started waits for their request. They send it as soon as
@@ -64,7 +65,10 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
     };
     let daemon = Arc::new(Daemon {
         layout,
-        settings,
+        settings: Settings {
+            docker_socket: docker_api::socket_beside(socket),
+            ..settings
+        },
         mode,
         node: Mutex::new(None),
         views: Views::new(phase),
@@ -78,6 +82,7 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
         "the daemon has started"
     );
     let routes = local_service::routes(daemon.clone());
+    let docker = docker_api::start(&daemon, routes.clone()).await?;
     let serving = serve_unix(socket, routes, daemon.end.clone().cancelled_owned());
     tokio::pin!(serving);
     let mut served = None;
@@ -98,6 +103,9 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
         && let Err(error) = serving.await
     {
         tracing::warn!(%error, "the local socket failed during shutdown");
+    }
+    if let Err(error) = docker.await {
+        tracing::warn!(%error, "the Docker API has failed");
     }
     if let Some(node) = daemon.node.lock().await.take() {
         node.stop().await;

@@ -2,6 +2,7 @@
 //! have their defaults. Settings of earlier starts have no effect.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use swarmlet_agent::GenericResources;
@@ -36,6 +37,10 @@ pub struct Settings {
     pub runtime: RuntimeKind,
     /// Whether systemd runs the balancer in a separate unit.
     pub lb_unit: bool,
+    /// The socket for Docker's API. The daemon derives it from the path of its own socket.
+    pub docker_socket: PathBuf,
+    /// The address for Docker's API over TLS, and the directory with its certificates.
+    pub docker_tls: Option<(SocketAddr, PathBuf)>,
 }
 
 impl Default for Settings {
@@ -44,6 +49,8 @@ impl Default for Settings {
             stored: StoredSettings::default(),
             runtime: RuntimeKind::Docker,
             lb_unit: false,
+            docker_socket: PathBuf::new(),
+            docker_tls: None,
         }
     }
 }

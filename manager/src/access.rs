@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 49] = [
+const RULES: [(&str, Callers); 50] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
@@ -53,6 +53,7 @@ const RULES: [(&str, Callers); 49] = [
     ("/swarmlet.v1.Control/ListVolumes", Callers::Managers),
     ("/swarmlet.v1.Control/Plan", Callers::Managers),
     ("/swarmlet.v1.Control/RebalanceService", Callers::Managers),
+    ("/swarmlet.v1.Control/UpdateFile", Callers::Managers),
     ("/swarmlet.v1.Control/RemoveFile", Callers::Managers),
     ("/swarmlet.v1.Control/RemoveNetwork", Callers::Managers),
     ("/swarmlet.v1.Control/RemoveNode", Callers::Managers),

@@ -43,6 +43,7 @@ const fn variants() -> usize {
             | Command::CreateNetwork { .. }
             | Command::RemoveNetwork { .. }
             | Command::CreateFile { .. }
+            | Command::LabelFile { .. }
             | Command::RemoveFile { .. }
             | Command::RetireFile { .. }
             | Command::RemoveVolume { .. }
@@ -72,7 +73,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    43
+    44
 }
 
 #[test]

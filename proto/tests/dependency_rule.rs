@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 15] = [
+const ALLOWED: [(&str, &[&str]); 16] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &[]),
@@ -24,8 +24,18 @@ const ALLOWED: [(&str, &[&str]); 15] = [
     ("network", &["core", "proto", "lb", "bpf"]),
     (
         "daemon",
-        &["core", "proto", "manager", "agent", "lb", "network", "aws"],
+        &[
+            "core",
+            "proto",
+            "manager",
+            "agent",
+            "lb",
+            "network",
+            "aws",
+            "docker-api",
+        ],
     ),
+    ("docker-api", &["core", "proto"]),
     ("compose", &["core"]),
     (
         "cli",

@@ -13,6 +13,7 @@ mod open;
 mod placeholder;
 pub mod plain_files;
 pub mod process;
+pub mod socket_relay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -159,6 +160,8 @@ pub struct Scope {
     pub dir: PathBuf,
     /// Directory in memory for secrets and configs; see [`plain_files::directory`].
     pub files: Option<PathBuf>,
+    /// The daemon's socket for Docker's API.
+    pub docker_socket: PathBuf,
 }
 
 /// An engine's description of itself.

@@ -76,6 +76,7 @@ pub(crate) fn scope(dir: impl Into<PathBuf>) -> Scope {
         hostname: "host1".to_owned(),
         advertise: "127.0.0.1".parse().unwrap(),
         files: Some(dir.join("files")),
+        docker_socket: "docker.sock".into(),
         dir,
     }
 }

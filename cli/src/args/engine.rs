@@ -41,6 +41,10 @@ pub(crate) struct EngineFlags {
     /// Give the container all capabilities and all devices of its node [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) privileged: Option<bool>,
+    /// Mount swarmlet's Docker API at /var/run/docker.sock; on a manager, this makes the container root on all nodes
+    /// [default: true if the service mounts that path and is constrained to managers]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) docker_socket: Option<bool>,
     /// Mount the container's root file system as read-only [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) read_only: Option<bool>,

@@ -16,6 +16,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
+use swarmlet_agent::runtime::socket_relay;
 use swarmlet_agent::{runtime::process::shim, whoami};
 use swarmlet_daemon::{Mode, supervisor};
 
@@ -56,6 +57,7 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
         HostCommand::Whoami(args) => {
             one_thread()?.block_on(whoami::serve(args.port, args.finish_within))?
         }
+        HostCommand::SocketRelay => one_thread()?.block_on(socket_relay::run())?,
         HostCommand::Shim(args) => return Ok(shim::main(args.args)),
     }
     Ok(ExitCode::SUCCESS)

@@ -85,6 +85,7 @@ fn common(flags: &EngineFlags) -> EngineEdit {
                 open_stdin: flags.interactive,
                 read_only: flags.read_only,
                 privileged: flags.privileged,
+                docker_socket: flags.docker_socket,
                 shm_size: flags.shm_size,
                 oom_score_adj: flags.oom_score_adj,
                 ipc: flags.ipc.clone(),

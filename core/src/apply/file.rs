@@ -1,10 +1,11 @@
 //! Commands about secrets and configs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection};
 use crate::changed::Changed;
-use crate::model::{ContainerSpec, FileId, FileKind, FileSpec, ServiceSpec, StoredFile};
+use crate::model::{ContainerSpec, FileId, FileKind, FileSpec, ServiceSpec, StoredFile, Version};
 use crate::rules::file::{MAX_TOTAL_BYTES, is_certificate, needs, user};
 use crate::state::State;
 
@@ -51,6 +52,22 @@ pub(super) fn create(
     state.files.insert(id.clone(), Arc::new(file));
     changed.push(Changed::File(id.clone()));
     Ok(changed)
+}
+
+pub(super) fn label(
+    state: &mut State,
+    change: Change,
+    id: &FileId,
+    expected: Version,
+    labels: &BTreeMap<String, String>,
+) -> Outcome {
+    match state.file(id) {
+        None => Err(Rejection::FileNotFound(id.clone())),
+        Some(file) if file.version != expected => Err(Rejection::OutOfSequence),
+        Some(_) => Ok(edit(state, change, id, |file| {
+            file.spec.labels.clone_from(labels)
+        })),
+    }
 }
 
 fn edit(

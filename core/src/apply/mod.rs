@@ -114,6 +114,11 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             spec,
             replace,
         } => file::create(state, change, id, *kind, spec, *replace),
+        Command::LabelFile {
+            id,
+            expected,
+            labels,
+        } => file::label(state, change, id, *expected, labels),
         Command::RemoveFile { id } => file::remove(state, id),
         Command::RetireFile { id } => file::retire(state, change, id),
         Command::RemoveVolume { name } => volume::remove(state, name),

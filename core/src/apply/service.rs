@@ -1,7 +1,6 @@
 //! Commands about services.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection, file, network};
@@ -11,9 +10,6 @@ use crate::model::{
     Version,
 };
 use crate::state::State;
-
-/// Docker's range for published ports that are assigned automatically.
-const AUTOMATIC_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 
 pub(super) fn create(
     state: &mut State,
@@ -189,7 +185,7 @@ pub(super) fn fill_ports(
             nodes.any(|ports| ports.include(number, port.protocol))
         };
         port.published = kept
-            .chain(AUTOMATIC_PORTS)
+            .chain(PortSpec::AUTOMATIC)
             .find(|&number| !used.contains(&(number, port.protocol)) && !own(number))
             .ok_or(Rejection::NoFreePort)?;
         used.insert((port.published, port.protocol));

@@ -58,10 +58,12 @@ fn change_spec(
     let scaled = ServiceSpec {
         mode: spec.mode,
         autoscale: spec.autoscale,
+        docker_form: spec.docker_form.clone(),
         ..service.spec.clone()
     };
     let paused = service.update_status.as_ref().filter(|s| s.is_paused());
-    let resumed = paused.filter(|_| service.spec == spec || scaled != spec);
+    let is_scaling = (spec.mode, spec.autoscale) != (service.spec.mode, service.spec.autoscale);
+    let resumed = paused.filter(|_| !is_scaling || scaled != spec);
     let alike = are_one_version(&service.spec, &spec);
     // New credentials alone do not start another run of a job.
     let same_run = alike && service.spec.mode.is_job();

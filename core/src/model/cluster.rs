@@ -116,6 +116,12 @@ impl ClusterSpec {
     /// # Errors
     /// [`InvalidSpec`] with the first problem found.
     pub fn validate(&self) -> Result<(), InvalidSpec> {
+        let pool = self.address_pool;
+        if pool.ipv4_block().is_none() || pool.prefix() > super::Network::PREFIX {
+            return invalid(format!(
+                "invalid address pool {pool}: expected an IPv4 block of /20 or larger"
+            ));
+        }
         // An even number survives no more failures than the odd number below it.
         if ![0, 1, 3, 5, 7].contains(&self.managers) {
             return invalid(format!(

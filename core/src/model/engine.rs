@@ -75,6 +75,9 @@ settings! {
         pub read_only: bool = false,
         /// Whether the container has all capabilities and all devices of the host.
         pub privileged: bool = false,
+        /// Whether the container gets swarmlet's Docker socket. By default, it replaces the engine's for a service that is
+        /// constrained to managers.
+        pub docker_socket: bool,
         /// Size of `/dev/shm` in bytes.
         pub shm_size: u64,
         /// How early the kernel kills the container when memory runs out: -1000 (never) to 1000 (first).
@@ -159,6 +162,7 @@ impl EngineOptions {
             ("dns", joined(&self.dns.nameservers)),
             ("dns-option", joined(&self.dns.options)),
             ("dns-search", joined(&self.dns.search)),
+            ("docker-socket", flag(settings.docker_socket == Some(true))),
             ("gpus", joined(&self.gpus)),
             ("group", joined(&self.groups)),
             ("host", joined(&self.hosts)),

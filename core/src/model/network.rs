@@ -33,6 +33,9 @@ pub struct Network {
 }
 
 impl Network {
+    /// Bits of a subnet that was not requested: 4,092 addresses.
+    pub const PREFIX: u8 = 20;
+
     /// The network of services that name none.
     pub const DEFAULT: &str = "default";
 

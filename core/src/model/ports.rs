@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
@@ -105,6 +106,9 @@ pub(crate) enum Conflict<'a> {
 }
 
 impl PortSpec {
+    /// Docker's range for published ports that are assigned automatically.
+    pub const AUTOMATIC: RangeInclusive<u16> = 30_000..=32_767;
+
     pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
         let same_number = self.published != 0
             && (self.published, self.protocol) == (other.published, other.protocol);

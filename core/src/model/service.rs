@@ -130,6 +130,9 @@ pub struct ServiceSpec {
         skip_serializing_if = "UpdateConfig::is_empty"
     )]
     pub rollback: UpdateConfig,
+    /// How a client of Docker's API has written this specification. Only that API reads it, and no decision depends on it.
+    #[serde(skip)]
+    pub docker_form: String,
 }
 
 impl ServiceSpec {
@@ -163,6 +166,7 @@ impl ServiceSpec {
     pub fn in_effect(&self) -> Self {
         Self {
             task: self.task.in_effect(&self.ports).into(),
+            docker_form: String::new(),
             lb: self.lb.in_effect(),
             update: self.update.in_effect(),
             rollback: self.rollback.in_effect(),

@@ -13,6 +13,7 @@
 //! an older schema keep the old rule, because an older manager still applies it. The golden values
 //! in `tests` fail when a rule changes by accident.
 
+mod docker_socket;
 pub(crate) mod file;
 pub(crate) mod network;
 pub(crate) mod placement;

@@ -7,9 +7,7 @@ use crate::model::{
 };
 use crate::state::State;
 
-/// Bits of a subnet that was not requested: 4,092 addresses. The network `default` has 65,532, because every service
-/// that names no network is in it.
-const PREFIX: u8 = 20;
+/// The network `default` has 65,532 addresses, because every service that names no network is in it.
 const DEFAULT_PREFIX: u8 = 16;
 
 /// Chooses the first block of the pool that no network and no host uses; `None` if there is none.
@@ -18,7 +16,7 @@ pub(crate) fn free_subnet(state: &State, name: &str) -> Option<Cidr> {
     let prefix = if name == Network::DEFAULT {
         DEFAULT_PREFIX
     } else {
-        PREFIX
+        Network::PREFIX
     };
     let (base, size) = pool.ipv4_block()?;
     let step = 1 << (32 - prefix.max(pool.prefix()));

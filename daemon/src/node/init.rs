@@ -77,6 +77,7 @@ impl Node {
                 manager: Some(manager.clone()),
                 balancer: None,
                 lb_unit: settings.lb_unit,
+                docker_socket: settings.docker_socket.clone(),
                 stop: stop.clone(),
             };
             Self::start_new(layout, parts).await

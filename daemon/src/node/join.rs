@@ -66,6 +66,7 @@ impl Node {
                     manager: newcomer.manager.clone(),
                     balancer: None,
                     lb_unit: settings.lb_unit,
+                    docker_socket: settings.docker_socket.clone(),
                     stop: newcomer.stop.clone(),
                 };
                 Self::start_new(layout, parts).await

@@ -63,6 +63,7 @@ impl Node {
         let parts = Parts {
             balancer,
             lb_unit: settings.lb_unit,
+            docker_socket: settings.docker_socket.clone(),
             facts: facts(&settings, record.advertise)?,
             record,
             identities,

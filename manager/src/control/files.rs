@@ -3,7 +3,7 @@
 use tonic::Status;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Content, FileId, FileKind, FileSpec, StoredFile};
+use swarmlet_core::model::{Content, FileId, FileKind, FileSpec, StoredFile, Version};
 use swarmlet_core::plan;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -50,6 +50,27 @@ impl ControlService {
             changed,
         })
     }
+}
+
+/// The command that replaces the labels of a file.
+pub(super) fn labelling(state: &State, request: v1::UpdateFileRequest) -> Result<Command, Status> {
+    let file = resolve::file(state, kind(request.kind())?, &request.id)?;
+    let FileSpec {
+        name,
+        labels,
+        content,
+    } = required(request.spec, "spec")?.try_into()?;
+    if name != file.spec.name || !(content.0.is_empty() || content == file.spec.content) {
+        // Docker's text.
+        return Err(Status::invalid_argument(
+            "only updates to Labels are allowed",
+        ));
+    }
+    Ok(Command::LabelFile {
+        id: file.id.clone(),
+        expected: Version(request.expected),
+        labels,
+    })
 }
 
 /// The command that removes a file, at once or once no service can return to it.

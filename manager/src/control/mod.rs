@@ -429,6 +429,16 @@ impl Control for ControlService {
         Ok(Response::new(self.put_file(request.into_inner()).await?))
     }
 
+    async fn update_file(
+        &self,
+        request: Request<v1::UpdateFileRequest>,
+    ) -> Answer<v1::UpdateFileResponse> {
+        let state = self.current().await?;
+        self.propose(files::labelling(&state, request.into_inner())?)
+            .await?;
+        Ok(Response::new(v1::UpdateFileResponse {}))
+    }
+
     async fn remove_file(
         &self,
         request: Request<v1::RemoveFileRequest>,

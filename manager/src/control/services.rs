@@ -33,6 +33,12 @@ pub(super) fn changed(
             ServiceEdit::try_from(edit.clone())?
                 .apply(&mut spec)
                 .map_err(|error| status::of_edit(&error))?;
+            // Docker's JSON would keep a password that the user has removed.
+            let [old, new] =
+                [before, &spec].map(|spec| spec.task.container().map(|one| (&one.env, &one.args)));
+            if old != new {
+                spec.docker_form.clear();
+            }
             spec
         }
         Change::Replicas(replicas) => {

@@ -135,6 +135,15 @@ impl From<&Command> for v1::Command {
                 spec: Some(spec.into()),
                 replace: *replace,
             }),
+            Command::LabelFile {
+                id,
+                expected,
+                labels,
+            } => Kind::LabelFile(v1::LabelFile {
+                id: id.to_string(),
+                expected: expected.0,
+                labels: labels.clone(),
+            }),
             Command::RemoveFile { id } => Kind::RemoveFile(v1::RemoveFile { id: id.to_string() }),
             Command::RetireFile { id } => Kind::RetireFile(v1::RetireFile { id: id.to_string() }),
             Command::CreateService { id, spec } => Kind::CreateService(v1::CreateService {
@@ -320,6 +329,11 @@ impl TryFrom<Kind> for Command {
                 kind: enumeration::<v1::FileKind, _>("kind", m.kind)?,
                 spec: required("spec", m.spec)?,
                 replace: m.replace,
+            },
+            Kind::LabelFile(m) => Self::LabelFile {
+                id: id("id", &m.id, FileId::parse)?,
+                expected: Version(m.expected),
+                labels: m.labels,
             },
             Kind::RemoveFile(m) => Self::RemoveFile {
                 id: id("id", &m.id, FileId::parse)?,

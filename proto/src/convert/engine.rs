@@ -28,6 +28,7 @@ record!(EngineSettings {
     open_stdin,
     read_only,
     privileged,
+    docker_socket,
     shm_size,
     oom_score_adj,
     ipc,

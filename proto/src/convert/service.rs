@@ -46,7 +46,8 @@ record!(ServiceSpec {
     lb,
     update,
     rollback,
-    depends_on
+    depends_on,
+    docker_form
 });
 nested!(ServiceSpec);
 record!(LbConfig {

@@ -46,11 +46,12 @@ pub async fn serve_unix(
     routes: Routes,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let listener = listen(path).await.map_err(|source| ServeError::Socket {
-        path: path.display().to_string(),
-        source,
-    })?;
-    let _removed_at_the_end = Socket(path.to_owned());
+    let (listener, _file) = listen_unix(path)
+        .await
+        .map_err(|source| ServeError::Socket {
+            path: path.display().to_string(),
+            source,
+        })?;
     let (sender, accepted) = mpsc::channel(1);
     let closing = CancellationToken::new();
     let accept = accept(listener, closing.clone(), sender);
@@ -70,7 +71,11 @@ async fn accept(
     }
 }
 
-async fn listen(path: &Path) -> io::Result<UnixListener> {
+/// Creates a socket for the daemon's user and group.
+///
+/// # Errors
+/// The path is in use, or cannot be written.
+pub async fn listen_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
@@ -103,13 +108,14 @@ async fn listen(path: &Path) -> io::Result<UnixListener> {
     let listener = UnixListener::bind(&new)?;
     fs::set_permissions(&new, Permissions::from_mode(MODE))?;
     fs::rename(&new, path)?;
-    Ok(listener)
+    Ok((listener, SocketFile(path.to_owned())))
 }
 
-/// The path of the socket, which is removed when the server ends.
-struct Socket(PathBuf);
+/// Removes the file of a socket when it is dropped.
+#[derive(Debug)]
+pub struct SocketFile(PathBuf);
 
-impl Drop for Socket {
+impl Drop for SocketFile {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
             tracing::debug!(path = %self.0.display(), %error, "the socket was already removed");

@@ -1775,6 +1775,8 @@ pub struct EngineSettings {
     pub userns: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "11")]
     pub runtime: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "20")]
+    pub docker_socket: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Device {
@@ -2121,6 +2123,9 @@ pub struct ServiceSpec {
     pub depends_on: ::prost::alloc::vec::Vec<Dependency>,
     #[prost(message, optional, tag = "800")]
     pub autoscale: ::core::option::Option<Autoscale>,
+    /// Only the Docker API reads it.
+    #[prost(string, tag = "700")]
+    pub docker_form: ::prost::alloc::string::String,
     /// The mode; exactly one must be set.
     #[prost(oneof = "service_spec::Mode", tags = "3, 4, 5, 6")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -5828,6 +5833,22 @@ pub struct UpdateClusterResponse {
     #[prost(uint64, tag = "1")]
     pub version: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpdateFileRequest {
+    #[prost(enumeration = "FileKind", tag = "1")]
+    pub kind: i32,
+    /// A name, an id or a prefix of an id.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// The version that the client has read.
+    #[prost(uint64, tag = "3")]
+    pub expected: u64,
+    /// The name must stay. The content must stay, or be empty.
+    #[prost(message, optional, tag = "4")]
+    pub spec: ::core::option::Option<FileSpec>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateFileResponse {}
 /// Generated client implementations.
 pub mod control_client {
     #![allow(
@@ -6329,6 +6350,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveFile"));
             self.inner.unary(req, path, codec).await
         }
+        /// Replaces the labels of a secret or a config.
+        pub async fn update_file(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateFileResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UpdateFile",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateFile"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_files(
             &mut self,
             request: impl tonic::IntoRequest<super::ListFilesRequest>,
@@ -6700,6 +6746,14 @@ pub mod control_server {
             request: tonic::Request<super::RemoveFileRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveFileResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the labels of a secret or a config.
+        async fn update_file(
+            &self,
+            request: tonic::Request<super::UpdateFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateFileResponse>,
             tonic::Status,
         >;
         async fn list_files(
@@ -7607,6 +7661,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveFileSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/UpdateFile" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateFileSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::UpdateFileRequest>
+                    for UpdateFileSvc<T> {
+                        type Response = super::UpdateFileResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpdateFileRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::update_file(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateFileSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -10760,7 +10859,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -10810,6 +10909,8 @@ pub mod command {
         RemoveFile(super::RemoveFile),
         #[prost(message, tag = "452")]
         RetireFile(super::RetireFile),
+        #[prost(message, tag = "453")]
+        LabelFile(super::LabelFile),
         #[prost(message, tag = "500")]
         RemoveVolume(super::RemoveVolume),
         #[prost(message, tag = "700")]
@@ -10994,6 +11095,18 @@ pub struct CreateFile {
     pub spec: ::core::option::Option<FileSpec>,
     #[prost(bool, tag = "4")]
     pub replace: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LabelFile {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expected: u64,
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveFile {

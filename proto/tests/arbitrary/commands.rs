@@ -87,6 +87,13 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
                 replace,
             })
             .boxed(),
+        (file_id(), version(), labels())
+            .prop_map(|(id, expected, labels)| Command::LabelFile {
+                id,
+                expected,
+                labels,
+            })
+            .boxed(),
         file_id().prop_map(|id| Command::RemoveFile { id }).boxed(),
         file_id().prop_map(|id| Command::RetireFile { id }).boxed(),
         text()

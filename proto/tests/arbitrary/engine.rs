@@ -40,8 +40,8 @@ fn engine_settings() -> impl Strategy<Value = EngineSettings> {
     let maybe = || option::of(text());
     let texts = (maybe(), maybe(), maybe(), maybe());
     let numbers = any::<(Option<u64>, Option<i32>)>();
-    (any::<[Option<bool>; 5]>(), numbers, texts).prop_map(|(flags, numbers, texts)| {
-        let [init, tty, open_stdin, read_only, privileged] = flags;
+    (any::<[Option<bool>; 6]>(), numbers, texts).prop_map(|(flags, numbers, texts)| {
+        let [init, tty, open_stdin, read_only, privileged, docker_socket] = flags;
         let (shm_size, oom_score_adj) = numbers;
         let (ipc, pid, userns, runtime) = texts;
         EngineSettings {
@@ -50,6 +50,7 @@ fn engine_settings() -> impl Strategy<Value = EngineSettings> {
             open_stdin,
             read_only,
             privileged,
+            docker_socket,
             shm_size,
             oom_score_adj,
             ipc,

@@ -185,7 +185,7 @@ pub(super) fn task_spec() -> impl Strategy<Value = TaskSpec> {
 
 pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
     (
-        text(),
+        (text(), text()),
         labels(),
         (service_mode(), lifecycle::autoscale()),
         task_spec(),
@@ -195,7 +195,16 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
         update_config(),
     )
         .prop_map(
-            |(name, labels, (mode, autoscale), task, (ports, depends_on), lb, update, rollback)| {
+            |(
+                (name, docker_form),
+                labels,
+                (mode, autoscale),
+                task,
+                (ports, depends_on),
+                lb,
+                update,
+                rollback,
+            )| {
                 ServiceSpec {
                     name,
                     labels,
@@ -206,6 +215,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     update,
                     rollback,
                     depends_on,
+                    docker_form,
                     autoscale,
                 }
             },

@@ -76,15 +76,22 @@ fn host_config(
     let limits = &task.spec.resources.limits;
     let reservations = &task.spec.resources.reservations;
     let amount = |value: u64| (value != 0).then(|| i64::try_from(value).unwrap_or(i64::MAX));
+    let sockets = task.spec.docker_sockets();
     let expanded = container
         .mounts
         .iter()
+        .filter(|mount| !sockets.contains(&mount.target.as_str()))
         .map(|mount| expand_mount(mount, scope, task))
         .collect::<Result<Vec<_>, _>>()?;
     let mounts = expanded
         .iter()
         .filter_map(|mount| mounts::mount(mount).transpose())
         .chain(network::resolver_mount(scope, task).map(Ok))
+        .chain(
+            sockets
+                .iter()
+                .map(|target| Ok(mounts::docker_socket(scope, target))),
+        )
         .chain(files::mounts(scope, task, container))
         .collect::<Result<Vec<_>, RuntimeError>>()?;
     let own_network = task.spec.engine_network();
@@ -175,6 +182,13 @@ fn labels(
         (label::TASK, task.id.to_string()),
         (label::TASK_NAME, task.name()),
         (label::PORTS, ports_to_text(ports)),
+        // Portainer, cAdvisor and log collectors find the service of a container by these.
+        ("com.docker.swarm.node.id", scope.node.to_string()),
+        ("com.docker.swarm.service.id", task.service.to_string()),
+        ("com.docker.swarm.service.name", task.service_name.clone()),
+        ("com.docker.swarm.task", String::new()),
+        ("com.docker.swarm.task.id", task.id.to_string()),
+        ("com.docker.swarm.task.name", task.container_name()),
     ];
     // Added last, so that a user's labels cannot hide a container from its agent.
     labels.extend(own.map(|(name, value)| (name.to_owned(), value)));

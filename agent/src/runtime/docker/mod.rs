@@ -56,7 +56,7 @@ use super::{
 };
 
 /// The engine's default address.
-const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
+pub const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 
 /// Time limit of a call. An engine under load may take seconds for an answer. An engine that takes longer than this
 /// hangs.

@@ -9,7 +9,7 @@ use bollard::models::{
 use swarmlet_core::model::{BindOptions, Mount, MountKind, Task, TmpfsOptions, VolumeOptions};
 
 use super::{CALL_DEADLINE, DockerRuntime};
-use crate::runtime::RuntimeError;
+use crate::runtime::{RuntimeError, Scope, socket_relay};
 
 /// The first version of the engine's API with subpaths of volumes, which came with Docker 26.
 const SUBPATH_SINCE: (u32, u32) = (1, 45);
@@ -35,6 +35,17 @@ pub(super) fn mount(mount: &Mount) -> Result<Option<EngineMount>, RuntimeError> 
         }),
         MountKind::Tmpfs => None,
     })
+}
+
+/// Read-only, so that no container can change the mode for the others. Clients can still write to the socket.
+pub(super) fn docker_socket(scope: &Scope, target: &str) -> EngineMount {
+    EngineMount {
+        typ: Some(MountType::BIND),
+        source: Some(socket_relay::socket(scope).display().to_string()),
+        target: Some(target.to_owned()),
+        read_only: Some(true),
+        ..EngineMount::default()
+    }
 }
 
 fn bind_options(options: &BindOptions) -> Result<Option<MountBindOptions>, RuntimeError> {

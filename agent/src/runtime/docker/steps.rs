@@ -13,7 +13,7 @@ use swarmlet_core::model::{Task, TaskId, TaskPort};
 use super::creations::Creation;
 use super::shutdown::Run;
 use super::{Answer, CALL_DEADLINE, DockerRuntime, create, label, network};
-use crate::runtime::{Container, ContainerState, RuntimeError, Scope};
+use crate::runtime::{Container, ContainerState, RuntimeError, Scope, socket_relay};
 
 /// Time limit for creating a container, which includes copying the image's files into new volumes. The request ends
 /// earlier if the engine does. Only a request that was lost on the way to a remote engine takes this long.
@@ -79,6 +79,12 @@ impl DockerRuntime {
     ) -> Result<Creation, RuntimeError> {
         self.ensure_networks(scope, task).await?;
         network::write_resolver(scope, task)?;
+        if !task.spec.docker_sockets().is_empty() {
+            let engine = self.host.strip_prefix("unix://").map(AsRef::as_ref);
+            let failed =
+                |error| RuntimeError::Refused(format!("cannot provide the Docker socket: {error}"));
+            socket_relay::ensure(scope, engine).await.map_err(failed)?;
+        }
         let mut body = create::body(scope, task, ports)?;
         create::cap_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         if let Some(run) = self.default_network().await? {

@@ -57,6 +57,7 @@ impl Node {
     pub(super) fn config(&self, managers: &[SocketAddr]) -> AgentConfig {
         AgentConfig {
             data_dir: self.dir.path().join("agent"),
+            docker_socket: "docker.sock".into(),
             node: NodeId::from_random(1),
             cluster: ClusterId::from_random(1),
             advertise: "127.0.0.1".parse().unwrap(),

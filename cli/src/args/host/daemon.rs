@@ -110,6 +110,24 @@ pub(crate) struct DaemonFlags {
     /// Socket of the Docker engine [default: unix:///var/run/docker.sock]
     #[arg(long, env = "DOCKER_HOST", value_name = "URL", hide_env_values = true)]
     pub(crate) docker_host: Option<String>,
+    /// Address on which clients with a certificate reach swarmlet's Docker API [default: none]
+    #[arg(
+        long,
+        env = "SWARMLET_DOCKER_TLS_ADDR",
+        value_name = "ADDRESS:PORT",
+        requires = "docker_tls_dir",
+        hide_env_values = true
+    )]
+    pub(crate) docker_tls_addr: Option<SocketAddr>,
+    /// Directory with cert.pem and key.pem of that address, and ca.pem, which signs the clients
+    #[arg(
+        long,
+        env = "SWARMLET_DOCKER_TLS_DIR",
+        value_name = "PATH",
+        requires = "docker_tls_addr",
+        hide_env_values = true
+    )]
+    pub(crate) docker_tls_dir: Option<PathBuf>,
     /// Range of ports for tasks [default: 20000-29999]
     #[arg(
         long,
@@ -253,6 +271,8 @@ impl DaemonFlags {
             stored,
             runtime: self.runtime.map_or(RuntimeKind::Docker, Into::into),
             lb_unit: self.lb_unit,
+            docker_tls: self.docker_tls_addr.zip(self.docker_tls_dir),
+            ..Settings::default()
         })
     }
 

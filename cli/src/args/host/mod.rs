@@ -43,6 +43,9 @@ pub(crate) enum HostCommand {
     /// Supervise a task of the process runtime (started by the agent)
     #[command(hide = true)]
     Shim(ShimArgs),
+    /// Connect containers to the Docker API (started by the agent)
+    #[command(hide = true)]
+    SocketRelay,
 }
 
 impl HostCommand {

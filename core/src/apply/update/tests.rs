@@ -325,6 +325,10 @@ fn a_paused_update_goes_on_when_it_is_asked_for_again_but_not_when_scaled() {
     let mut world = updating(|_| {});
     world.ok(end_update(&world, UpdateState::Paused));
     world.scale(1, 5);
+    world.update(1, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 6 };
+        spec.docker_form = "{}".to_owned();
+    });
     assert_eq!(status(&world).0, UpdateState::Paused);
     world.update(1, |_| {});
     assert_eq!(status(&world).0, UpdateState::Updating);

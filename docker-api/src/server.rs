@@ -1,0 +1,185 @@
+//! Accepts connections. Each has its own task, and no client can take all of them.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use swarmlet_proto::transport::Quota;
+use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+use tokio_util::io::InspectReader;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::api::{Api, Client};
+use crate::endpoints;
+use crate::tls::TlsPort;
+
+/// Connections of one process or address. A log collector has one for each container.
+const PER_CLIENT: usize = 512;
+
+/// Connections of one listener. The daemon needs its remaining file descriptors for the cluster.
+const PER_LISTENER: usize = 4 * PER_CLIENT;
+
+/// Limit for the next request of a connection. Clients in Go close idle connections earlier, so they never race with this.
+const IDLE: Duration = Duration::from_secs(100);
+
+/// Until then, anyone who reaches the port holds a connection.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+
+/// Pause after a failed accept, which usually means that no file descriptor is free.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time for the last answers, such as that to `swarm leave`.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// Serves the API until `stop` is cancelled.
+pub async fn serve(
+    api: Api,
+    socket: Option<UnixListener>,
+    port: Option<TlsPort>,
+    stop: CancellationToken,
+) {
+    let (api, tasks) = (Arc::new(api), TaskTracker::new());
+    let local = async {
+        let Some(socket) = socket else { return };
+        let clients = Quota::new(PER_CLIENT, PER_LISTENER);
+        loop {
+            if let Some((stream, _)) = accepted(socket.accept().await).await
+                && let client = Client::Process(stream.peer_cred().ok().and_then(|peer| peer.pid()))
+                && let Some(permit) = clients.admit(client)
+            {
+                tasks.spawn(connection(
+                    api.clone(),
+                    Either::Left(stream),
+                    client,
+                    permit,
+                    stop.clone(),
+                ));
+            }
+        }
+    };
+    let remote = async {
+        let Some(port) = port else { return };
+        let clients = Quota::new(PER_CLIENT, PER_LISTENER);
+        loop {
+            if let Some((stream, peer)) = accepted(port.listener.accept().await).await
+                && let client = Client::Address(peer.ip())
+                && let Some(permit) = clients.admit(client)
+                && stream.set_nodelay(true).is_ok()
+            {
+                let (api, stop, handshake) =
+                    (api.clone(), stop.clone(), port.acceptor.accept(stream));
+                tasks.spawn(async move {
+                    match timeout(HANDSHAKE, handshake)
+                        .await
+                        .unwrap_or_else(|late| Err(late.into()))
+                    {
+                        Ok(stream) => {
+                            connection(api, Either::Right(stream), client, permit, stop).await
+                        }
+                        Err(error) => {
+                            tracing::debug!(%peer, %error, "refused a client of the Docker API")
+                        }
+                    }
+                });
+            }
+        }
+    };
+    stop.run_until_cancelled(async { tokio::join!(local, remote) })
+        .await;
+    tasks.close();
+    // Streams of logs and events never end by themselves.
+    drop(timeout(GRACE, tasks.wait()).await);
+}
+
+async fn accepted<T>(result: io::Result<T>) -> Option<T> {
+    if let Err(error) = &result {
+        tracing::debug!(%error, "cannot accept a client of the Docker API");
+        sleep(PAUSE).await;
+    }
+    result.ok()
+}
+
+async fn connection(
+    api: Arc<Api>,
+    stream: Either<UnixStream, TlsStream<TcpStream>>,
+    client: Client,
+    permit: Arc<()>,
+    stop: CancellationToken,
+) {
+    // The stream owns the permit, because it outlives this function after an upgrade.
+    let stream = InspectReader::new(stream, move |_: &[u8]| {
+        let _held = &permit;
+    });
+    let service = service_fn(move |mut request: hyper::Request<_>| {
+        request.extensions_mut().insert(client);
+        let api = api.clone();
+        Box::pin(async move {
+            Ok::<_, Infallible>(endpoints::answer(&api, request.map(Body::new)).await)
+        })
+    });
+    let mut builder = Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE)
+        .title_case_headers(true);
+    let mut connection = pin!(
+        builder
+            .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades()
+    );
+    let ended = match stop.run_until_cancelled(connection.as_mut()).await {
+        Some(ended) => ended,
+        None => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a connection to the Docker API has failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_that_leads_back_to_the_socket_does_not_circle() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("docker.sock");
+        let api = Api::new(
+            Default::default(),
+            format!("unix://{}", path.display()),
+            ([0; 4], 2377).into(),
+            Default::default,
+        );
+        tokio::spawn(serve(
+            api,
+            UnixListener::bind(&path).ok(),
+            None,
+            CancellationToken::new(),
+        ));
+        let (mut client, mut answer) = (UnixStream::connect(path).await.unwrap(), String::new());
+        client
+            .write_all(b"GET /images/json HTTP/1.0\r\n\r\n")
+            .await
+            .unwrap();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert!(
+            answer.contains("leads to swarmlet's own socket"),
+            "{answer}"
+        );
+    }
+}

@@ -1,0 +1,163 @@
+//! Applies the difference between two decoded specifications to the stored one.
+
+use swarmlet_core::model::{ContainerSpec, PortMode, PortSpec, ServiceSpec, UpdateConfig};
+
+use super::privileges;
+use crate::json::warn;
+
+/// Copies the fields in which `old` and `new` differ. A field that is not listed is swarmlet's own, and stays.
+macro_rules! take_changed {
+    ($stored:ident, $old:ident, $new:ident: $($($field:ident).+),+) => {
+        $(if $old.$($field).+ != $new.$($field).+ {
+            $stored.$($field).+.clone_from(&$new.$($field).+);
+        })+
+    };
+}
+
+pub(super) fn apply(
+    stored: &mut ServiceSpec,
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+    warnings: &mut Vec<String>,
+) {
+    if stored.autoscale.is_some() && old.mode != new.mode {
+        warn(
+            warnings,
+            "Replicas",
+            "the autoscaler sets the number of tasks",
+        );
+    }
+    take_changed!(stored, old, new:
+        name, labels, mode, lb.endpoint_mode, task.resources, task.restart, task.force_update, task.log_driver,
+        task.networks, task.placement.constraints, task.placement.preferences, task.placement.max_replicas
+    );
+    // Docker's command line lists the platforms of an image here. They add nothing if the cluster knows them already.
+    let is_known = stored
+        .task
+        .container()
+        .zip(new.task.container())
+        .is_some_and(|(known, sent)| {
+            let is_listed = |platform| new.task.placement.platforms.contains(platform);
+            known.image == sent.image
+                && !known.platforms.is_empty()
+                && known.platforms.iter().all(is_listed)
+        });
+    if !is_known || !old.task.placement.platforms.is_empty() {
+        take_changed!(stored, old, new: task.placement.platforms);
+    }
+    update(&mut stored.update, &old.update, &new.update, warnings);
+    update(&mut stored.rollback, &old.rollback, &new.rollback, warnings);
+    if old.ports != new.ports {
+        let mut ports = ports(&stored.ports, &new.ports);
+        // Checks use the first port by default, and Docker's command line sorts the list.
+        if stored
+            .task
+            .containers
+            .iter()
+            .any(|container| container.check.is_some())
+        {
+            ports.sort_by_key(|port| stored.ports.first() != Some(port));
+        }
+        stored.ports = ports;
+    }
+    if let ([stored], [old], [new]) = (
+        &mut stored.task.containers[..],
+        &old.task.containers[..],
+        &new.task.containers[..],
+    ) {
+        container(stored, old, new);
+    }
+}
+
+fn update(
+    stored: &mut UpdateConfig,
+    old: &UpdateConfig,
+    new: &UpdateConfig,
+    warnings: &mut Vec<String>,
+) {
+    take_changed!(stored, old, new: delay, monitor, max_failure_ratio, failure_action);
+    if stored.min_healthy_percent.or(stored.max_percent).is_none() {
+        take_changed!(stored, old, new: parallelism, order);
+    } else if (old.parallelism(), old.order()) != (new.parallelism(), new.order()) {
+        warn(
+            warnings,
+            "Parallelism or Order",
+            "the service is updated by percentages; change it with `swarmlet service update`",
+        );
+    }
+}
+
+fn container(stored: &mut ContainerSpec, old: &ContainerSpec, new: &ContainerSpec) {
+    if old.image != new.image {
+        stored.platforms.clear();
+    }
+    take_changed!(stored, old, new:
+        image, entrypoint, args, env, labels, mounts, secrets, configs, health, settings.hostname, settings.user,
+        settings.workdir, settings.stop_signal, settings.stop_grace_period
+    );
+    let (stored, old, new) = (&mut stored.engine, &old.engine, &new.engine);
+    take_changed!(stored, old, new:
+        cap_add, cap_drop, groups, dns, hosts, sysctls, ulimits, settings.tty, settings.open_stdin, settings.read_only,
+        settings.init, settings.oom_score_adj
+    );
+    if old.security != new.security {
+        stored
+            .security
+            .retain(|option| privileges::is_own(option, &new.security));
+        stored.security.extend_from_slice(&new.security);
+    }
+}
+
+/// A port keeps TLS, the PROXY protocol and its loopback address, even if one of its numbers changes.
+fn ports(stored: &[PortSpec], new: &[PortSpec]) -> Vec<PortSpec> {
+    let rules: [fn(&PortSpec, &PortSpec) -> bool; 3] = [
+        |one, other| {
+            (one.published, one.target, one.protocol)
+                == (other.published, other.target, other.protocol)
+        },
+        |one, other| one.published == other.published,
+        |one, other| one.target == other.target,
+    ];
+    let (mut unused, mut earlier) = (stored.to_vec(), vec![None; new.len()]);
+    for is_same in rules {
+        for (port, earlier) in new
+            .iter()
+            .zip(&mut earlier)
+            .filter(|(_, earlier)| earlier.is_none())
+        {
+            *earlier = unused
+                .iter()
+                .position(|old| is_same(old, port))
+                .map(|position| unused.remove(position));
+        }
+    }
+    let merge = |(port, earlier): (&PortSpec, Option<PortSpec>)| {
+        let PortSpec {
+            target,
+            published,
+            protocol,
+            mode,
+            ..
+        } = *port;
+        PortSpec {
+            target,
+            published,
+            protocol,
+            mode,
+            ..earlier.unwrap_or_default()
+        }
+    };
+    new.iter().zip(earlier).map(merge).collect()
+}
+
+/// Adds the ports that the cluster has chosen, so that they do not count as changes.
+pub(super) fn fill_in(decoded: &mut ServiceSpec, stored: &ServiceSpec) {
+    for (port, stored) in decoded.ports.iter_mut().zip(&stored.ports) {
+        if port.published == 0
+            && port.mode == PortMode::Ingress
+            && PortSpec::AUTOMATIC.contains(&stored.published)
+        {
+            port.published = stored.published;
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! From canonical JSON to the model. The control API validates the result.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use swarmlet_core::model::{
+    Attachment, BindOptions, ContainerSettings, ContainerSpec, DnsConfig, EndpointMode,
+    EngineOptions, EngineSettings, ExtraHost, FailureAction, FailureRatio, FileId, FileReference,
+    HealthCheck, HealthTest, HealthTiming, LogDriver, Mount, MountKind, MountOptions, Network,
+    Placement, Platform, PortMode, PortSpec, Preference, Protocol, ResourceRequirements, Resources,
+    RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, TaskSpec, TmpfsOptions, Ulimit,
+    UpdateConfig, UpdateOrder, VolumeDriver, VolumeOptions,
+};
+
+use super::{find_network, privileges};
+use crate::error::{ApiError, Result};
+use crate::json::Checked;
+
+/// The result is in its normal form.
+pub(super) fn service(json: &Value, networks: &[Network]) -> Result<ServiceSpec> {
+    let (template, endpoint, mode) = (
+        &json["TaskTemplate"],
+        &json["EndpointSpec"],
+        mode(&json["Mode"])?,
+    );
+    let attachment = |json: &Value| {
+        let (_, name) = find_network(networks, json["Target"].text())?;
+        Ok(Attachment {
+            network: name.to_owned(),
+            aliases: json["Aliases"].strings(),
+        })
+    };
+    let task = TaskSpec {
+        containers: vec![container(&template["ContainerSpec"])?],
+        resources: ResourceRequirements {
+            limits: resources(&template["Resources"]["Limits"])?,
+            reservations: resources(&template["Resources"]["Reservations"])?,
+        },
+        restart: restart(&template["RestartPolicy"], mode),
+        placement: placement(&template["Placement"])?,
+        force_update: template["ForceUpdate"].number(),
+        log_driver: template.get("LogDriver").map(|json| LogDriver {
+            name: json["Name"].string(),
+            options: json["Options"].labels(),
+        }),
+        networks: each(
+            template.get("Networks").unwrap_or(&json["Networks"]),
+            attachment,
+        )?,
+    };
+    let mut spec = ServiceSpec {
+        name: json["Name"].string(),
+        labels: json["Labels"].labels(),
+        mode,
+        task: task.into(),
+        ports: endpoint["Ports"].items().map(port).collect(),
+        update: json.get("UpdateConfig").map(update).unwrap_or_default(),
+        rollback: json.get("RollbackConfig").map(update).unwrap_or_default(),
+        ..ServiceSpec::default()
+    };
+    spec.lb.endpoint_mode = (endpoint["Mode"] == "dnsrr").then_some(EndpointMode::Dnsrr);
+    spec.normalize();
+    Ok(spec)
+}
+
+pub(super) fn mode(json: &Value) -> Result<ServiceMode> {
+    let modes: Vec<_> = json
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, numbers)| (name.as_str(), numbers))
+        .collect();
+    Ok(match modes[..] {
+        [] => ServiceMode::default(),
+        [("Replicated", numbers)] => ServiceMode::Replicated {
+            replicas: numbers["Replicas"].given().unwrap_or(1),
+        },
+        [("ReplicatedJob", numbers)] => {
+            let max_concurrent = numbers["MaxConcurrent"].given().unwrap_or(1);
+            ServiceMode::ReplicatedJob {
+                max_concurrent,
+                total_completions: numbers["TotalCompletions"]
+                    .given()
+                    .unwrap_or(max_concurrent),
+            }
+        }
+        [("Global", _)] => ServiceMode::Global {},
+        [("GlobalJob", _)] => ServiceMode::GlobalJob {},
+        _ => return Err(ApiError::invalid("must specify only one service mode")),
+    })
+}
+
+fn port(json: &Value) -> PortSpec {
+    PortSpec {
+        target: json["TargetPort"].number(),
+        published: json["PublishedPort"].number(),
+        protocol: if json["Protocol"] == "udp" {
+            Protocol::Udp
+        } else {
+            Protocol::Tcp
+        },
+        mode: if json["PublishMode"] == "host" {
+            PortMode::Host
+        } else {
+            PortMode::Ingress
+        },
+        ..PortSpec::default()
+    }
+}
+
+fn update(json: &Value) -> UpdateConfig {
+    let ratio = json["MaxFailureRatio"].as_f64();
+    UpdateConfig {
+        parallelism: json["Parallelism"].given(),
+        delay: duration(&json["Delay"]),
+        monitor: duration(&json["Monitor"]),
+        max_failure_ratio: ratio
+            .and_then(|ratio| FailureRatio::from_millionths((ratio * 1e6).round() as u32)),
+        failure_action: Some(match json["FailureAction"].text() {
+            "continue" => FailureAction::Continue,
+            "rollback" => FailureAction::Rollback,
+            _ => FailureAction::Pause,
+        }),
+        order: Some(if json["Order"] == "start-first" {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
+        }),
+        ..UpdateConfig::default()
+    }
+}
+
+fn resources(json: &Value) -> Result<Resources> {
+    let mut generic = BTreeMap::new();
+    for one in json["GenericResources"]
+        .items()
+        .map(|one| &one["DiscreteResourceSpec"])
+    {
+        if generic
+            .insert(one["Kind"].string(), one["Value"].number())
+            .is_some()
+        {
+            return Err(ApiError::invalid(format!(
+                "the generic resource {} is given twice",
+                one["Kind"]
+            )));
+        }
+    }
+    Ok(Resources {
+        nano_cpus: json["NanoCPUs"].number(),
+        memory_bytes: json["MemoryBytes"].number(),
+        pids: json["Pids"].number(),
+        generic,
+    })
+}
+
+fn restart(json: &Value, mode: ServiceMode) -> RestartPolicy {
+    RestartPolicy {
+        condition: json["Condition"].as_str().map(|word| match word {
+            "none" => RestartCondition::None,
+            // Docker never restarts a task of a job that has completed.
+            "any" if !mode.is_job() => RestartCondition::Any,
+            _ => RestartCondition::OnFailure,
+        }),
+        delay: duration(&json["Delay"]),
+        max_attempts: json["MaxAttempts"].given(),
+        window: duration(&json["Window"]),
+    }
+}
+
+fn placement(json: &Value) -> Result<Placement> {
+    let platform = |json: &Value| Platform {
+        os: json["OS"].string(),
+        arch: json["Architecture"].string(),
+    };
+    Ok(Placement {
+        constraints: each(&json["Constraints"], |one| {
+            one.text().parse().map_err(ApiError::invalid)
+        })?,
+        preferences: json["Preferences"]
+            .items()
+            .filter_map(|one| Preference::spread(one["Spread"]["SpreadDescriptor"].text()))
+            .collect(),
+        max_replicas: json["MaxReplicas"].number(),
+        platforms: json["Platforms"].items().map(platform).collect(),
+        strategy: None,
+    })
+}
+
+fn container(json: &Value) -> Result<ContainerSpec> {
+    let text = |name: &str| json.get(name).map(Value::string);
+    Ok(ContainerSpec {
+        image: json["Image"].string(),
+        entrypoint: json["Command"].strings(),
+        args: json["Args"].strings(),
+        env: json["Env"].strings(),
+        labels: json["Labels"].labels(),
+        mounts: json["Mounts"].items().map(mount).collect(),
+        secrets: each(&json["Secrets"], |one| file(one, "Secret"))?,
+        configs: each(&json["Configs"], |one| file(one, "Config"))?,
+        health: json.get("Healthcheck").map(health).transpose()?,
+        settings: ContainerSettings {
+            hostname: text("Hostname"),
+            user: text("User"),
+            workdir: text("Dir"),
+            stop_signal: text("StopSignal"),
+            stop_grace_period: duration(&json["StopGracePeriod"]),
+            unhealthy_action: None,
+        },
+        engine: engine(json)?,
+        ..ContainerSpec::default()
+    })
+}
+
+fn engine(json: &Value) -> Result<EngineOptions> {
+    let dns = &json["DNSConfig"];
+    let server = |one: &Value| {
+        one.text().parse().map_err(|_| {
+            ApiError::invalid(format!("invalid name server {one}: expected an IP address"))
+        })
+    };
+    let ulimit = |one: &Value| Ulimit {
+        name: one["Name"].string(),
+        hard: one["Hard"].number(),
+        soft: one["Soft"].number(),
+    };
+    Ok(EngineOptions {
+        cap_add: json["CapabilityAdd"].strings(),
+        cap_drop: json["CapabilityDrop"].strings(),
+        groups: json["Groups"].strings(),
+        dns: DnsConfig {
+            nameservers: each(&dns["Nameservers"], server)?,
+            search: dns["Search"].strings(),
+            options: dns["Options"].strings(),
+        },
+        hosts: each(&json["Hosts"], hosts)?.concat(),
+        security: privileges::decode(&json["Privileges"])?,
+        sysctls: json["Sysctls"].labels(),
+        ulimits: json["Ulimits"].items().map(ulimit).collect(),
+        settings: EngineSettings {
+            init: json["Init"].as_bool(),
+            tty: json["TTY"].as_bool(),
+            open_stdin: json["OpenStdin"].as_bool(),
+            read_only: json["ReadOnly"].as_bool(),
+            oom_score_adj: json["OomScoreAdj"].given(),
+            ..EngineSettings::default()
+        },
+        ..EngineOptions::default()
+    })
+}
+
+fn hosts(line: &Value) -> Result<Vec<ExtraHost>> {
+    match line
+        .text()
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .as_slice()
+    {
+        [address, names @ ..] if !names.is_empty() => Ok(names
+            .iter()
+            .map(|name| ExtraHost::new(name, address))
+            .collect()),
+        _ => Err(ApiError::invalid(format!(
+            "invalid host {line}: expected ADDRESS NAME"
+        ))),
+    }
+}
+
+fn health(json: &Value) -> Result<HealthCheck> {
+    let words = json["Test"].strings();
+    let test = match words
+        .split_first()
+        .map(|(kind, rest)| (kind.as_str(), rest))
+    {
+        None => HealthTest::Inherit,
+        Some(("NONE", _)) => HealthTest::Disabled,
+        Some(("CMD", command)) => HealthTest::Exec(command.to_vec()),
+        Some(("CMD-SHELL", [script])) => HealthTest::Shell(script.clone()),
+        // The engine passes further words to the shell as its arguments.
+        Some(("CMD-SHELL", rest @ [_, ..])) => {
+            HealthTest::Exec([&["/bin/sh".to_owned(), "-c".to_owned()], rest].concat())
+        }
+        _ => {
+            return Err(ApiError::invalid(format!(
+                "invalid health check {words:?}: expected NONE, or CMD or CMD-SHELL with a command"
+            )));
+        }
+    };
+    let timing = HealthTiming {
+        interval: duration(&json["Interval"]),
+        timeout: duration(&json["Timeout"]),
+        start_period: duration(&json["StartPeriod"]),
+        start_interval: duration(&json["StartInterval"]),
+        retries: json["Retries"].given(),
+    };
+    Ok(HealthCheck { test, timing })
+}
+
+fn mount(json: &Value) -> Mount {
+    let (bind, volume, tmpfs) = (
+        &json["BindOptions"],
+        &json["VolumeOptions"],
+        &json["TmpfsOptions"],
+    );
+    let options = MountOptions {
+        bind: BindOptions {
+            propagation: bind["Propagation"].string(),
+            non_recursive: bind["NonRecursive"] == true,
+            create_source: bind["CreateMountpoint"] == true,
+        },
+        volume: VolumeOptions {
+            no_copy: volume["NoCopy"] == true,
+            subpath: volume["Subpath"].string(),
+            labels: volume["Labels"].labels(),
+            driver: VolumeDriver {
+                name: volume["DriverConfig"]["Name"].string(),
+                options: volume["DriverConfig"]["Options"].labels(),
+            },
+        },
+        tmpfs: TmpfsOptions {
+            size_bytes: tmpfs["SizeBytes"].number(),
+            mode: tmpfs["Mode"].given(),
+            options: tmpfs["Options"]
+                .items()
+                .map(|pair| pair.strings().join("="))
+                .collect(),
+        },
+    };
+    let kind = match json["Type"].text() {
+        "volume" => MountKind::Volume,
+        "tmpfs" => MountKind::Tmpfs,
+        _ => MountKind::Bind,
+    };
+    Mount {
+        kind,
+        source: json["Source"].string(),
+        target: json["Target"].string(),
+        read_only: json["ReadOnly"] == true,
+        options,
+    }
+}
+
+/// `kind` is `Secret` or `Config`.
+fn file(json: &Value, kind: &str) -> Result<FileReference> {
+    let (file, id) = (&json["File"], json[format!("{kind}ID")].text());
+    let owner = |name: &str| match file[name].text() {
+        "" => Ok(0),
+        text => text
+            .parse()
+            .map_err(|_| ApiError::invalid(format!("invalid {name} {text:?}: expected a number"))),
+    };
+    Ok(FileReference {
+        name: json[format!("{kind}Name")].string(),
+        id: (!id.is_empty())
+            .then(|| FileId::parse(id))
+            .transpose()
+            .map_err(ApiError::invalid)?,
+        target: file["Name"].string(),
+        uid: owner("UID")?,
+        gid: owner("GID")?,
+        mode: file["Mode"].number(),
+    })
+}
+
+fn duration(json: &Value) -> Option<Duration> {
+    json.given().map(Duration::from_nanos)
+}
+
+fn each<T>(list: &Value, decode: impl Fn(&Value) -> Result<T>) -> Result<Vec<T>> {
+    list.items().map(decode).collect()
+}
