@@ -10,6 +10,7 @@ mod cluster;
 mod images;
 
 mod aws;
+mod docker_tools;
 mod faults;
 mod https;
 mod laptop;
