@@ -32,7 +32,10 @@ metadata = {}
 def serve(request):
     if request.path == "/":
         body = request.get_data()
-        response = Client(moto).post("/", base_url=request.host_url, headers=list(request.headers), data=body)
+        try:
+            response = Client(moto).post("/", base_url=request.host_url, headers=list(request.headers), data=body)
+        except NotImplementedError:
+            response = Response(status=500)
         print(request.headers.get("X-Amz-Target") or request.form.get("Action"), response.status_code, flush=True)
         return response
     values = metadata[request.remote_addr]

@@ -17,7 +17,9 @@ fn only_listed_roles_join_and_each_instance_once() {
     check_failed(&fleet.run(0, ONCE), "lacks the permission ssm:PutParameter");
     account().denied.clear();
     fleet.ok(0, USER_DATA);
-    check_failed(&fleet.run(0, ONCE), "already part of a swarm");
+    // A manager can repeat the command, as after a restore.
+    fleet.ok(0, ONCE);
+    check_failed(&fleet.run(0, "join --aws other"), "already part of a swarm");
     assert!(
         fleet
             .run(0, "doctor")
