@@ -48,7 +48,7 @@ check: ## Formatting, lints, licences.
 	$(MAKE) --no-print-directory deny
 
 fuzz: ## Random requests for the Docker API, then each target of the balancer for 60 s (FOR=N; needs cargo-fuzz and nightly).
-	PROPTEST_CASES=10000 $(TEST) --lib spec::fuzz
+	PROPTEST_CASES=10000 $(CARGO) test --locked -p swarmlet-docker-api fuzz::
 	@command -v cargo-fuzz >/dev/null || { echo "cargo-fuzz is missing: run cargo install cargo-fuzz --locked"; exit 1; }
 	@$(CARGO) +nightly --version >/dev/null 2>&1 || { echo "the nightly compiler is missing: run rustup toolchain install nightly"; exit 1; }
 	cd lb && for target in $(FUZZ_TARGETS); do \

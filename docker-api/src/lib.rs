@@ -11,6 +11,8 @@ mod endpoints;
 mod engine;
 mod error;
 mod filters;
+#[cfg(test)]
+mod fuzz;
 mod json;
 mod server;
 mod spec;

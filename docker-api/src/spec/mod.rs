@@ -6,12 +6,10 @@
 mod changes;
 mod decode;
 pub(crate) mod encode;
-#[cfg(test)]
-mod fuzz;
 mod privileges;
 mod shape;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

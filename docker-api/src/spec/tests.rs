@@ -2,12 +2,12 @@ use swarmlet_core::model::{Autoscale, NetworkId, NetworkSpec, Timestamp, Version
 
 use super::*;
 
-pub(super) fn every_field() -> Value {
+pub(crate) fn every_field() -> Value {
     serde_json::from_str(include_str!("every-field.json")).unwrap()
 }
 
 /// Creates a service, or updates `current`. Also returns the warnings.
-pub(super) fn write(
+pub(crate) fn write(
     current: Option<&ServiceSpec>,
     json: &Value,
     minor: u32,
@@ -26,12 +26,12 @@ pub(super) fn write(
     Ok((spec, warnings.join("\n")))
 }
 
-pub(super) fn read(spec: &ServiceSpec) -> Value {
+pub(crate) fn read(spec: &ServiceSpec) -> Value {
     show(spec, &networks()).unwrap()
 }
 
 /// As if swarmlet's own command line had written it.
-pub(super) fn native(spec: &ServiceSpec) -> ServiceSpec {
+pub(crate) fn native(spec: &ServiceSpec) -> ServiceSpec {
     ServiceSpec {
         docker_form: String::new(),
         ..spec.clone()
@@ -39,7 +39,7 @@ pub(super) fn native(spec: &ServiceSpec) -> ServiceSpec {
 }
 
 /// The JSON pointers of all values, with those of objects and lists.
-pub(super) fn pointers(json: &Value) -> Vec<String> {
+pub(crate) fn pointers(json: &Value) -> Vec<String> {
     let children: Vec<_> = match json {
         Value::Object(fields) => fields
             .iter()

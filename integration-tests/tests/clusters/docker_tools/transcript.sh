@@ -48,7 +48,7 @@ done
 ok 'network create --driver overlay --subnet 10.77.0.0/24 front'
 ok 'network ls --filter name=front'
 fails 'network create front'
-attached "service create --name web --no-resolve-image --replicas 2 --publish 8080:80 --network front --env A=1 --label tier=web \
+attached "service create --name web --no-resolve-image --replicas 2 --publish 17080:80 --network front --env A=1 --label tier=web \
     --secret one --config source=one,target=/one --mount type=tmpfs,target=/tmp --limit-memory 64M --reserve-cpu 0.1 \
     --constraint node.role==manager --restart-delay 1s --update-monitor 1s --rollback-monitor 1s --update-parallelism 2 \
     busybox sh -c 'cat /run/secrets/one; cat /one >&2; sleep 600'"
@@ -81,7 +81,7 @@ ok 'service ls --quiet --filter mode=global'
 ok 'service ps each'
 fails 'service scale each=2'
 fails 'service create --detach --name web --no-resolve-image busybox'
-fails 'service create --detach --name twin --no-resolve-image --publish 8080:80 busybox'
+fails 'service create --detach --name twin --no-resolve-image --publish 17080:80 busybox'
 fails 'service ps nothing'
 fails 'secret rm one'
 ok 'service rm web job each'
@@ -93,7 +93,7 @@ services:
   web:
     image: busybox
     command: sleep 600
-    ports: ["8081:80"]
+    ports: ["17081:80"]
     secrets: [key]
     deploy: {replicas: 2}
   db:

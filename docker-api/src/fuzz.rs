@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
 
-use super::tests::{every_field, native, pointers, read, write};
+use crate::spec::tests::{every_field, native, pointers, read, write};
 use crate::{Api, endpoints};
 
 const KEY: &str =
