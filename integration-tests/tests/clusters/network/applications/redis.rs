@@ -41,7 +41,7 @@ pub(super) fn forms_a_cluster(cluster: &Cluster) -> Result<()> {
     wait_until(SOON, "a write", || {
         ask(cluster, "set greeting hello").map(Some)
     })?;
-    kill_a_master(&cluster.hosts[1])?;
+    let killed = kill_a_master(&cluster.hosts[1])?;
     wait_until(LATER, "six nodes at their addresses", || {
         let (_, tasks) = members(cluster, "default", "redis")?;
         let nodes = ask(cluster, "cluster nodes")?;
@@ -58,10 +58,20 @@ pub(super) fn forms_a_cluster(cluster: &Cluster) -> Result<()> {
         let value = ask(cluster, "get greeting")?;
         ensure!(value == "hello", "{value:?}");
         Ok(Some(()))
+    })?;
+    // After a slow restart, its replica has taken over. Redis does not survive the loss of a host with two of three masters.
+    wait_until(LATER, "a master on each host", || {
+        let redis =
+            |words: &[&str]| cluster.swarmlet(&[&["exec", &killed, "redis-cli"], words].concat());
+        if redis(&["role"])?.starts_with("master") {
+            return Ok(Some(()));
+        }
+        redis(&["cluster", "failover"]).map(|_| None)
     })
 }
 
-fn kill_a_master(host: &Host) -> Result<()> {
+/// Returns the name of its task.
+fn kill_a_master(host: &Host) -> Result<String> {
     let ids = host.docker(&[
         "ps",
         "--quiet",
@@ -71,7 +81,12 @@ fn kill_a_master(host: &Host) -> Result<()> {
     for id in ids.success()?.lines() {
         let role = host.docker(&["exec", id, "redis-cli", "role"])?.success()?;
         if role.starts_with("master") {
-            return host.docker(&["kill", id])?.success().map(drop);
+            let label = r#"{{index .Config.Labels "swarmlet.task.name"}}"#;
+            let name = host
+                .docker(&["inspect", "--format", label, id])?
+                .success()?;
+            host.docker(&["kill", id])?.success()?;
+            return Ok(name.trim().to_owned());
         }
     }
     bail!("no master on {}", host.name())
