@@ -81,7 +81,13 @@ impl Write<'_> {
                 restore(&mut self.json, &read, path, fields);
             }
         }
-        let spec = self.canonical(&current.name)?;
+        let mut spec = self.canonical(&current.name)?;
+        let path = "/TaskTemplate/ContainerSpec/Image";
+        if let Some((sent, stored)) = spec.pointer_mut(path).zip(read.pointer(path))
+            && sent.text() == familiar(stored.text())
+        {
+            sent.clone_from(stored);
+        }
         let (old, new) = (
             decode::service(&read, self.networks)?,
             decode::service(&spec, self.networks)?,
@@ -242,6 +248,19 @@ pub(crate) fn find_network<'a>(
             many.len()
         ))),
     }
+}
+
+/// Docker's Go client rewrites the image to this form in every update, even if it only scales.
+fn familiar(image: &str) -> String {
+    let name = image
+        .trim_start_matches("docker.io/")
+        .trim_start_matches("index.docker.io/");
+    let name = name
+        .strip_prefix("library/")
+        .filter(|rest| !rest.contains('/'))
+        .unwrap_or(name);
+    let has_version = name.rfind(':') > name.rfind('/');
+    format!("{name}{}", if has_version { "" } else { ":latest" })
 }
 
 fn fill(place: &mut Value, default: Value) {

@@ -200,3 +200,17 @@ fn a_setting_without_effect_is_dropped_with_a_warning_or_refused() {
     json["Mode"]["Replicated"]["Replicas"] = json!(0);
     assert_eq!(write(Some(&spec), &json, 51).unwrap_err().status, 400);
 }
+
+#[test]
+fn the_go_clients_spelling_of_an_image_is_no_change() {
+    let with = |image| json!({"TaskTemplate": {"ContainerSpec": {"Image": image}}});
+    for (stored, sent, expected) in [
+        ("nginx", "nginx:latest", "nginx"),
+        ("host:5000/web", "host:5000/web:latest", "host:5000/web"),
+        ("docker.io/library/a:1", "a:1", "docker.io/library/a:1"),
+        ("nginx:1", "nginx:latest", "nginx:latest"),
+    ] {
+        let updated = update(&create(&with(stored)), &with(sent));
+        assert_eq!(updated.task.containers[0].image, expected);
+    }
+}

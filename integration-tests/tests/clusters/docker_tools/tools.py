@@ -74,6 +74,7 @@ class Tools(unittest.TestCase):
         sent = {key: service["Spec"].get(key, {}) for key in ["Name", "TaskTemplate", "Mode", "UpdateConfig", "EndpointSpec"]}
         [before] = json.loads(shell("$SWARMLET service inspect own"))
         update(service, sent | {"Networks": [], "Labels": {"a": "b"}})
+        shell("docker service scale -d own=1")
         [after] = json.loads(shell("$SWARMLET service inspect own"))
         del after["Spec"]["UpdateConfig"]
         self.assertEqual(after["Spec"], before["Spec"] | {"Labels": {"a": "b"}})
