@@ -15,7 +15,7 @@ const ELB: (&str, &str) = ("elasticloadbalancing", "2015-12-01");
 /// The name of the termination hook that swarmlet completes. Other hooks belong to other programs.
 pub const HOOK: &str = "swarmlet";
 
-/// A Network Load Balancer sends new connections to a deregistered target for about this long, whatever state it reports.
+/// A Network Load Balancer sends new connections to a deregistered target for about this long, even if it reports `unused`.
 /// Source: <https://github.com/aws/containers-roadmap/issues/470>
 const NLB_LAG: Duration = Duration::from_secs(120);
 

@@ -32,7 +32,7 @@ impl Client {
         }
     }
 
-    /// The zone of an instance; `None` unless `address` is one of its own.
+    /// The zone of an instance; `None` if the instance does not have this address.
     pub async fn zone_of(&self, instance: &str, address: IpAddr) -> Result<Option<String>> {
         let answer = self.describe(instance).await?;
         let own = [answer.all("privateIpAddress"), answer.all("ipv6Address")].concat();

@@ -348,7 +348,7 @@ fn instead(state: &State, from: &Node, all: &[Failing], failing: &Failing) -> Op
 fn closed_ports(state: &State, heard: &Heard, failing: &Failing) -> Option<(u16, u16)> {
     let to = state.node(&failing.node)?;
     let age = *heard.ages.get(&failing.node)?;
-    // A new leader gives a node that it has never heard the age of its own leadership. That is no sign of life.
+    // If a node has never reported to a new leader, its silence counts from the election. It may still be dead.
     let lived_on = age + MARGIN < failing.lasting && age < crate::liveness::grace(state);
     if failing.lasting < FAILING || to.status.state != NodeState::Ready || !lived_on {
         return None;

@@ -1,4 +1,4 @@
-//! Serves Docker's API beside the daemon's own socket.
+//! Serves Docker's API on a second socket, and optionally on a port.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::gate;
 use crate::view::Phase;
 
 /// In any directory but swarmlet's own, the name `docker.sock` may belong to the engine or to another daemon.
-pub(crate) fn socket_beside(own: &Path) -> PathBuf {
+pub(crate) fn socket_path(own: &Path) -> PathBuf {
     if own.ends_with("swarmlet/swarmlet.sock") {
         return own.with_file_name("docker.sock");
     }
@@ -93,13 +93,13 @@ mod tests {
 
     #[test]
     fn the_socket_never_takes_the_place_of_the_engines() {
-        let beside = |own| socket_beside(Path::new(own));
+        let path = |own| socket_path(Path::new(own));
         assert_eq!(
-            beside("/run/swarmlet/swarmlet.sock"),
+            path("/run/swarmlet/swarmlet.sock"),
             Path::new("/run/swarmlet/docker.sock")
         );
         assert_eq!(
-            beside("/run/swarmlet.sock"),
+            path("/run/swarmlet.sock"),
             Path::new("/run/swarmlet.sock.docker")
         );
     }

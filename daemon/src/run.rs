@@ -66,7 +66,7 @@ async fn serve(layout: Layout, settings: Settings, mode: Mode, socket: &Path) ->
     let daemon = Arc::new(Daemon {
         layout,
         settings: Settings {
-            docker_socket: docker_api::socket_beside(socket),
+            docker_socket: docker_api::socket_path(socket),
             ..settings
         },
         mode,

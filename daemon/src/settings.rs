@@ -37,7 +37,7 @@ pub struct Settings {
     pub runtime: RuntimeKind,
     /// Whether systemd runs the balancer in a separate unit.
     pub lb_unit: bool,
-    /// The socket for Docker's API. The daemon derives it from the path of its own socket.
+    /// The socket for Docker's API. The daemon derives it from `--socket`.
     pub docker_socket: PathBuf,
     /// The address for Docker's API over TLS, and the directory with its certificates.
     pub docker_tls: Option<(SocketAddr, PathBuf)>,

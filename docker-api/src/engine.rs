@@ -1,4 +1,4 @@
-//! Passes calls on to the node's engine, each on a connection of its own.
+//! Passes calls on to the node's engine. Each call uses a new connection.
 
 use std::error::Error;
 use std::sync::{Mutex, PoisonError};

@@ -31,7 +31,7 @@ pub struct FakeAws {
 }
 
 impl FakeAws {
-    /// Serves an empty account on a thread of its own.
+    /// Serves an empty account on a separate thread.
     #[must_use]
     pub fn start(listener: TcpListener) -> Self {
         let (account, url) = (

@@ -1,6 +1,6 @@
 //! `--network`: a network, and the service's further names in it.
 
-use swarmlet_core::model::{Attachment, Cidr, InvalidCidr};
+use swarmlet_core::model::{Attachment, Cidr, InvalidCidr, Network};
 
 /// Parses `NAME`, `NAME:ALIAS,ALIAS` or Docker's `name=NAME,alias=ALIAS`.
 pub(crate) fn attachment(text: &str) -> Result<Attachment, String> {
@@ -22,7 +22,7 @@ pub(crate) fn address_pool(text: &str) -> Result<Cidr, String> {
     let pool: Cidr = text
         .parse()
         .map_err(|error: InvalidCidr| error.to_string())?;
-    if pool.ipv4_block().is_none() || pool.prefix() > 20 {
+    if !Network::fits_in(pool) {
         return Err("expected an IPv4 block of /20 or larger, as in 10.208.0.0/12".to_owned());
     }
     Ok(pool)

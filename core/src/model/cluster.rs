@@ -117,7 +117,7 @@ impl ClusterSpec {
     /// [`InvalidSpec`] with the first problem found.
     pub fn validate(&self) -> Result<(), InvalidSpec> {
         let pool = self.address_pool;
-        if pool.ipv4_block().is_none() || pool.prefix() > super::Network::PREFIX {
+        if !super::Network::fits_in(pool) {
             return invalid(format!(
                 "invalid address pool {pool}: expected an IPv4 block of /20 or larger"
             ));

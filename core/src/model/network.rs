@@ -49,6 +49,12 @@ impl Network {
         let (base, size) = self.subnet.ipv4_block().unwrap_or((0, 0));
         base.saturating_add(Self::RESERVED)..base.saturating_add(size.saturating_sub(1))
     }
+
+    /// Whether a block can be the address pool of a cluster.
+    #[must_use]
+    pub fn fits_in(pool: Cidr) -> bool {
+        pool.ipv4_block().is_some() && pool.prefix() <= Self::PREFIX
+    }
 }
 
 /// What the user asks for.

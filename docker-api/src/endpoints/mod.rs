@@ -97,7 +97,7 @@ async fn route(api: &Api, call: Call, latest: ApiVersion) -> Result {
         ("POST", ["networks", "prune"]) => networks::prune(api, call).await,
         ("DELETE", ["networks", id]) => networks::remove(api, call, id).await,
 
-        // The engine would answer for a swarm of its own.
+        // The engine would answer for Docker Swarm instead.
         (
             _,
             [

@@ -263,7 +263,7 @@ impl Joiner<'_> {
         }
     }
 
-    /// What to do if EC2 confirms that the cluster cannot recover by itself.
+    /// What to do if EC2 confirms that the cluster has lost its quorum permanently.
     async fn lost(&self, record: &ClusterRecord) -> Option<anyhow::Error> {
         let (all, mut terminated) = (record.managers.len(), 0);
         for instance in record.instances() {

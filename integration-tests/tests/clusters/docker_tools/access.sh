@@ -27,8 +27,9 @@ ping_as() { curl --silent --noproxy '*' --cacert root/cert.pem "$@" https://127.
 create() { "$SWARMLET" service create --detach --name "$@" busybox sleep 600; }
 # The socket as the service's container sees it.
 socket_of() {
-    docker inspect --format '/proc/{{.State.Pid}}/root/var/run/docker.sock' \
-        "$(docker ps --quiet --filter "label=com.docker.swarm.service.name=$1")"
+    local id files
+    id=$(docker ps --quiet --filter "label=com.docker.swarm.service.name=$1")
+    files=$(docker inspect --format '/proc/{{.State.Pid}}/root' "$id") && echo "$files/var/run/docker.sock"
 }
 create asks --docker-socket
 create proxy --constraint node.role==manager --mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly
