@@ -116,7 +116,7 @@ test-scenarios:
 
 test-loopback: ## Managers, balancers and clusters of daemons, on loopback.
 	$(TEST) --no-run --lib --bins $(CRATE_TESTS:%=--test %)
-	@rm -f $(FAILED)
+	@rm -f $(FAILED) $(FAILED).reasons
 	$(MAKE) --no-print-directory --jobs --output-sync=target test-raft test-daemons test-crates
 	@$(TEST_AGAIN)
 
@@ -146,7 +146,7 @@ test-smoke: ## The main promises, on one cluster of three hosts (as root; 3 minu
 
 test-hosts: test-build ## Clusters on separate hosts: network namespaces, each with an engine (as root).
 	integration-tests/install-prerequisites
-	@rm -f $(FAILED)
+	@rm -f $(FAILED) $(FAILED).reasons
 	$(TEST_BESIDE_OTHERS) $(HOST_TESTS:%=--test %) -- --test-threads=$(HOST_THREADS)
 	@$(TEST_AGAIN)
 	$(TEST) $(NAMESPACE_TESTS:%=--test %) -- --nocapture
