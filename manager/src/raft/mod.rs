@@ -62,6 +62,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, Fatal, InitializeError, RaftError as LibraryError};
 use swarmlet_core::decision::Decision;
@@ -96,6 +97,9 @@ use self::network::Network;
 use self::peer_liveness::PeerLiveness;
 use self::time::Time;
 use self::types::{Consensus, Peer};
+
+/// Pause before the followers are asked again to confirm the leader. A refused connection fails at once.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
 /// A manager's Raft node. Clones are handles to the same node.
 #[derive(Clone)]
@@ -210,7 +214,17 @@ impl Raft {
     ///
     /// [`ProposeError::NotLeader`], or [`ProposeError::NoQuorum`] if too few managers confirm that this one leads.
     pub async fn linearizable(&self) -> Result<Arc<State>, ProposeError> {
-        let confirmed = self.inner.consensus.ensure_linearizable();
+        let confirmed = async {
+            // The library waits only one heartbeat for the followers, and a follower answers nothing while it syncs.
+            loop {
+                match self.inner.consensus.ensure_linearizable().await {
+                    Err(LibraryError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))
+                        if self.office() != Office::Isolated => {}
+                    result => return result,
+                }
+                tokio::time::sleep(CONFIRM_PAUSE).await;
+            }
+        };
         match tokio::time::timeout(DEADLINE, confirmed).await {
             Ok(Ok(_)) => Ok(self.state()),
             Err(_) | Ok(Err(LibraryError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => {

@@ -66,6 +66,18 @@ async fn a_leader_with_a_slow_disk_keeps_up_or_hands_over() {
     }
 }
 
+/// A follower answers nothing while it syncs its disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_waits_for_a_follower_with_a_slow_disk() {
+    let cluster = Cluster::of(2, 10_000).await;
+    let leader = cluster.leader().await;
+    slow_down(&cluster.dir_of(3 - leader), Duration::from_millis(600));
+    let raft = cluster.raft(leader);
+    let reading = async { while !has(&raft.linearizable().await.unwrap(), 1) {} };
+    let (written, ()) = tokio::join!(raft.propose(vec![add(1)]), reading);
+    written.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_names_the_leader() {
     let cluster = Cluster::of(3, 10_000).await;
