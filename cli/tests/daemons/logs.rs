@@ -423,12 +423,9 @@ fn allocated(pid: i32) -> u64 {
 #[test]
 fn a_reader_that_stops_holds_a_bounded_amount_of_memory_everywhere() {
     let cluster = three();
-    create(
-        &cluster,
-        "loud",
-        "3",
-        "exec yes 0123456789012345678901234567890123456789",
-    );
+    // An endless flood would take processors and disk from all other tests.
+    let script = "yes $(printf %01000d 0) | head -c 30000000; while sleep 0.1; do echo more; done";
+    create(&cluster, "loud", "3", script);
     let daemons: Vec<i32> = (0..3).map(|node| cluster.pid(node, "daemon.pid")).collect();
     wait_until("there is much to read", || {
         let tasks = cluster.data(2).join("agent/tasks");
