@@ -3,10 +3,11 @@
 use crate::model::Timestamp;
 use crate::orchestrator::updater;
 use crate::state::State;
-use crate::{drain, liveness};
+use crate::{drain, liveness, notices};
 
 /// The next moment after `now` at which a decision may change only because time passes: the end of a back-off, of
-/// a drain, of the wait for an unknown node, or of an update step. `None` if only an event can change a decision.
+/// a drain, of a notice, of the wait for an unknown node, or of an update step.
+/// `None` if only an event can change a decision.
 ///
 /// The state does not contain the ages of heartbeats. The shell therefore also calls [`liveness::judge`] on a
 /// timer.
@@ -19,6 +20,7 @@ pub fn next_deadline(state: &State, now: Timestamp) -> Option<Timestamp> {
     starts
         .chain(drain::deadlines(state))
         .chain(liveness::deadlines(state))
+        .chain(notices::deadlines(state))
         .chain(updater::deadlines(state))
         .filter(|&deadline| deadline > now)
         .min()

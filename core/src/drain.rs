@@ -126,7 +126,7 @@ fn drained(
     } else if now.since(draining.since) >= drain_timeout(service) {
         "its connections did not end within the drain timeout"
     } else if notices::is_last_call(state, task, now) {
-        "its host is about to stop"
+        notices::LAST_CALL
     } else {
         return None;
     };

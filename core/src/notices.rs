@@ -10,6 +10,9 @@ use crate::state::State;
 /// A node writes the reason, and every manager stores it.
 const MAX_REASON_BYTES: usize = 200;
 
+/// The reason for stopping a task at its last call.
+pub(crate) const LAST_CALL: &str = "its host is about to stop";
+
 /// Time for the order to stop to reach a task, and for clocks that differ.
 const MARGIN: Duration = Duration::from_secs(5);
 
@@ -56,16 +59,20 @@ pub fn is_vacant(state: &State, node: &Node) -> bool {
 
 /// Whether a task must be told to stop now, so that it gets its grace period before its host stops.
 pub(crate) fn is_last_call(state: &State, task: &Task, now: Timestamp) -> bool {
-    let is_late = || {
-        let deadline = state
-            .node(task.node.as_ref()?)?
-            .lifecycle
-            .notice
-            .as_ref()?
-            .deadline?;
-        Some(deadline.since(now) <= task.spec.container()?.settings.stop_grace_period() + MARGIN)
-    };
-    is_late() == Some(true)
+    last_call(state, task).is_some_and(|at| at <= now)
+}
+
+/// The last calls of the tasks on hosts that are about to stop.
+pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
+    let warned = state.nodes().filter(|node| node.noticed().is_some());
+    let tasks = warned.flat_map(|node| state.tasks_on(&node.id));
+    tasks.filter_map(|task| last_call(state, task))
+}
+
+fn last_call(state: &State, task: &Task) -> Option<Timestamp> {
+    let notice = state.node(task.node.as_ref()?)?.lifecycle.notice.as_ref()?;
+    let needed = task.spec.container()?.settings.stop_grace_period() + MARGIN;
+    Some(notice.deadline?.before(needed))
 }
 
 /// Removes the nodes of terminated hosts. A manager loses its vote first.
@@ -93,8 +100,8 @@ mod tests {
 
     use super::*;
     use crate::drain::{self, Acks, NodeAck};
-    use crate::model::TaskState;
-    use crate::testing::{World, ingress, node_id, spec, volume};
+    use crate::model::{NodeId, ServiceMode, TaskState};
+    use crate::testing::{World, ingress, node_id, service_id, spec, volume};
 
     #[test]
     fn the_end_of_a_notice_restores_what_the_user_chose() {
@@ -152,6 +159,60 @@ mod tests {
     }
 
     #[test]
+    fn a_global_service_is_updated_on_a_host_at_risk() {
+        let mut world = World::new(3);
+        let mut agent = spec("agent", 1);
+        agent.mode = ServiceMode::Global {};
+        world.create(1, agent);
+        world.settle();
+        world.run_all();
+        assert_eq!(world.notice(1, Some(Risk)), Pause);
+        world.availability(2, Pause);
+        let takes = |node| {
+            let service = world.state.service(&service_id(1)).unwrap();
+            crate::scheduler::takes(world.state.node(&node_id(node)).unwrap(), service)
+        };
+        assert_eq!([1, 2, 3].map(takes), [true, false, true]);
+
+        let mut second = spec("second", 1);
+        second.mode = ServiceMode::Global {};
+        world.create(2, second);
+        world.create(3, spec("web", 2));
+        world.settle();
+        assert_eq!(world.spread(), [2, 1, 4]);
+    }
+
+    /// Announces that the host stops in two minutes.
+    fn interrupt(world: &mut World, node: &NodeId) {
+        let notice = Notice {
+            deadline: Some(world.now.after(Duration::from_secs(120))),
+            ..Notice::new(Termination, "")
+        };
+        let node = world.state.node(node).unwrap();
+        world.ok(announced(&world.state, node, Some(notice)).unwrap());
+    }
+
+    #[test]
+    fn a_task_gets_its_grace_period_although_its_replacement_is_late() {
+        let mut world = World::new(2);
+        world.create(1, spec("web", 1));
+        world.settle();
+        world.run_all();
+        let old = world.members()[0].clone();
+        interrupt(&mut world, old.node.as_ref().unwrap());
+        world.settle();
+        let wakes = crate::next_deadline(&world.state, world.now).unwrap();
+        assert_eq!(wakes.since(world.now), Duration::from_secs(105));
+        let mut stays_after = |seconds| {
+            world.pass(Duration::from_secs(seconds));
+            world.settle();
+            world.state.task(&old.id).unwrap().is_member()
+        };
+        assert_eq!([stays_after(104), stays_after(1)], [true, false]);
+        assert_eq!(world.members().len(), 1);
+    }
+
+    #[test]
     fn a_long_drain_ends_in_time_for_the_grace_period() {
         let mut world = World::new(1);
         let mut web = spec("web", 1);
@@ -161,14 +222,7 @@ mod tests {
         world.settle();
         world.run_all();
         let (node, task) = (node_id(1), world.members()[0].id.clone());
-        let notice = Notice {
-            deadline: Some(world.now.after(Duration::from_secs(120))),
-            ..Notice::new(Termination, "")
-        };
-        world.ok(Command::SetNotice {
-            id: node.clone(),
-            notice: Some(notice),
-        });
+        interrupt(&mut world, &node);
         world.ok(Command::DrainTask { id: task.clone() });
         let mut acks = Acks::default();
         acks.hear(

@@ -91,6 +91,15 @@ impl Node {
         self.status.state == NodeState::Ready
     }
 
+    /// Whether its availability admits new tasks of global services. The pause of a notice does not stop these: they
+    /// cannot run elsewhere, and an update would leave the old version behind.
+    #[must_use]
+    pub fn admits_global_tasks(&self) -> bool {
+        let chosen = self.lifecycle.availability_before;
+        self.spec.availability != Availability::Drain
+            && chosen.unwrap_or(self.spec.availability) == Availability::Active
+    }
+
     /// The kind of its notice.
     #[must_use]
     pub fn noticed(&self) -> Option<NoticeKind> {

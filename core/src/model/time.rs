@@ -37,6 +37,12 @@ impl Timestamp {
         )
     }
 
+    /// The time `duration` earlier, or the beginning of time.
+    #[must_use]
+    pub fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(Self(0).after(duration).0))
+    }
+
     /// The time since `earlier`; zero if `earlier` is later, because the clock went back.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {

@@ -8,6 +8,7 @@ use super::updater::{Phase, Rollout};
 use super::{OUTDATED, Pass, reap, restart};
 use crate::command::Command;
 use crate::model::{NodeId, Service, Task, TaskState};
+use crate::notices;
 use crate::restart_policy::is_over;
 
 /// What a service's slots need.
@@ -63,8 +64,17 @@ fn reconcile_slot(
 ) {
     let (old, new) = slot.by_version(service);
     let stays = slot::best(&new).or(slot::best(&old));
-    for task in slot.outgoing(pass.state, service) {
+    let outgoing = slot.outgoing(pass.state, service);
+    for task in &outgoing {
         pass.give_up(service, task, stays);
+    }
+    // A task that cannot wait for its replacement still gets its grace period.
+    for task in &slot.displaced {
+        if notices::is_last_call(pass.state, task, pass.now)
+            && !outgoing.iter().any(|other| other.id == task.id)
+        {
+            pass.stop(task, notices::LAST_CALL);
+        }
     }
     match (slot::best(&old), slot::best(&new)) {
         (None, Some(stays)) => settle(pass, slot, stays, rollout),

@@ -56,7 +56,11 @@ pub(crate) fn takes(node: &Node, task: &Task) -> Result<(), Obstacle> {
     if task.home.as_ref().is_some_and(|home| *home != node.id) {
         return Err(Obstacle::NotHome);
     }
-    if node.status.state != NodeState::Ready || node.spec.availability != Availability::Active {
+    let admits = match task.home {
+        Some(_) => node.admits_global_tasks(),
+        None => node.spec.availability == Availability::Active,
+    };
+    if node.status.state != NodeState::Ready || !admits {
         return Err(Obstacle::NotAvailable);
     }
     let mut networks = task.spec.networks.iter();

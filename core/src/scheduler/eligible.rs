@@ -15,7 +15,7 @@ pub(crate) fn wanted(state: &State, service: &Service) -> usize {
 
 /// Whether a node without a task of the service gets one.
 pub(crate) fn takes(node: &Node, service: &Service) -> bool {
-    node.spec.availability == Availability::Active
+    node.admits_global_tasks()
         && node.status.state == NodeState::Ready
         && !schema::is_outdated(node)
         && suits(node, &service.spec.task)
