@@ -6,11 +6,16 @@
 
 use std::time::{Duration, Instant};
 
+use swarmlet_core::model::Notice;
+
 use crate::client::{Call, Client};
 use crate::error::Result;
 use crate::instances::Group;
 
 const ELB: (&str, &str) = ("elasticloadbalancing", "2015-12-01");
+
+/// An Auto Scaling group still lists a target group that was deleted.
+const GONE: &str = "TargetGroupNotFound";
 
 /// The name of the termination hook that swarmlet completes. Other hooks belong to other programs.
 pub const HOOK: &str = "swarmlet";
@@ -26,53 +31,62 @@ pub struct Departure {
     group: Group,
     /// New connections may arrive until then.
     busy_until: Instant,
-    has_deregistered: bool,
+    /// Whether a load balancer was not told.
+    has_failed: bool,
 }
 
 impl Departure {
     /// Deregisters an instance. `None` if it is in no Auto Scaling group.
-    pub async fn begin(client: &Client, instance: &str, now: Instant) -> Result<Option<Self>> {
-        let Some(group) = client.group(instance).await? else {
+    ///
+    /// A target group that is gone, or that the policy does not cover, does not hold up the others.
+    pub async fn begin(
+        client: &Client,
+        instance: &str,
+        notice: &Notice,
+        now: Instant,
+    ) -> Result<Option<Self>> {
+        let Some(mut group) = client.group(instance).await? else {
             return Ok(None);
         };
+        let listed = std::mem::take(&mut group.target_groups);
         let mut departure = Self {
             instance: instance.to_owned(),
-            has_deregistered: !group.target_groups.is_empty(),
             group,
             busy_until: now,
+            has_failed: false,
         };
-        for arn in &departure.group.target_groups {
-            // The group itself does this before a termination, but not before a spot interruption.
-            match client.xml(departure.about("DeregisterTargets", arn)).await {
+        for arn in listed {
+            match client.xml(departure.about("DeregisterTargets", &arn)).await {
                 Err(error) if error.is_transient() => return Err(error),
-                // A target group that the policy does not cover must not hold up the others.
-                Err(error) if !error.is("InvalidTarget") => {
+                Err(error) if error.is(GONE) => continue,
+                Err(error) if !error.is("InvalidTarget") && !Self::is_by_group(notice) => {
                     tracing::warn!(arn, %error, "cannot leave a target group");
-                    departure.has_deregistered = false;
+                    departure.has_failed = true;
                 }
                 _ => {}
             }
-            let call = Call::query(
-                ELB,
-                "DescribeTargetGroups",
-                &[("TargetGroupArns.member.1", arn)],
-            );
-            if !client
-                .xml(call)
-                .await?
-                .one("member/Protocol")?
-                .starts_with("HTTP")
-            {
-                departure.busy_until = now + NLB_LAG;
+            match is_application_balancer(client, &arn).await {
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) if error.is(GONE) => continue,
+                Ok(true) => {}
+                Ok(false) | Err(_) => departure.busy_until = now + NLB_LAG,
             }
+            departure.group.target_groups.push(arn);
         }
         Ok(Some(departure))
+    }
+
+    /// Whether a termination comes from the Auto Scaling group, which then deregisters the instance itself. It does not do
+    /// so before a spot interruption.
+    #[must_use]
+    pub fn is_by_group(notice: &Notice) -> bool {
+        notice.deadline.is_none()
     }
 
     /// Whether there are load balancers, and all were told. Otherwise they learn of the departure from the health page.
     #[must_use]
     pub fn has_deregistered(&self) -> bool {
-        self.has_deregistered
+        !self.group.target_groups.is_empty() && !self.has_failed
     }
 
     /// Completes the lifecycle action if the load balancers no longer use the instance. Returns whether it did.
@@ -81,7 +95,10 @@ impl Departure {
             return Ok(false);
         }
         for arn in &self.group.target_groups {
-            let answer = client.xml(self.about("DescribeTargetHealth", arn)).await?;
+            let answer = match client.xml(self.about("DescribeTargetHealth", arn)).await {
+                Err(error) if error.is(GONE) => continue,
+                answer => answer?,
+            };
             if answer
                 .all("TargetHealth/State")
                 .iter()
@@ -105,4 +122,12 @@ impl Departure {
             ],
         )
     }
+}
+
+async fn is_application_balancer(client: &Client, target_group: &str) -> Result<bool> {
+    let input = [("TargetGroupArns.member.1", target_group)];
+    let answer = client
+        .xml(Call::query(ELB, "DescribeTargetGroups", &input))
+        .await?;
+    Ok(answer.one("member/Protocol")?.starts_with("HTTP"))
 }

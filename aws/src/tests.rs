@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
 use swarmlet_aws_fake::{ACCOUNT, FakeAws, Target};
-use swarmlet_core::model::NoticeKind;
+use swarmlet_core::model::{Notice, NoticeKind, Timestamp};
 use time::macros::datetime;
 
 use super::*;
@@ -237,6 +237,46 @@ async fn the_most_serious_notice_in_force_counts() {
     );
 }
 
+fn scale_in() -> Notice {
+    Notice::new(NoticeKind::Termination, "")
+}
+
+#[tokio::test]
+async fn a_denied_deregistration_counts_only_if_the_group_does_not_deregister() {
+    let (aws, client, id) = start();
+    aws.account()
+        .denied
+        .insert("elasticloadbalancing:DeregisterTargets");
+    let spot = Notice {
+        deadline: Some(Timestamp(0)),
+        ..scale_in()
+    };
+    for (notice, expected) in [(scale_in(), true), (spot, false)] {
+        let departure = Departure::begin(&client, &id, &notice, Instant::now()).await;
+        assert_eq!(departure.unwrap().unwrap().has_deregistered(), expected);
+    }
+}
+
+#[tokio::test]
+async fn target_groups_that_are_deleted_or_unknown_hold_up_no_departure() {
+    let (aws, client, id) = start();
+    aws.account().deleted_target_group = true;
+    aws.account()
+        .denied
+        .insert("elasticloadbalancing:DescribeTargetGroups");
+    let begun = Instant::now();
+    let departure = Departure::begin(&client, &id, &scale_in(), begun).await;
+    let departure = departure.unwrap().unwrap();
+    assert!(departure.has_deregistered());
+    assert_eq!(aws.account().target(&id), Target::Unused);
+    aws.account().scale_in(&id);
+    // The balancer may be a Network Load Balancer.
+    for (seconds, expected) in [(119, false), (120, true)] {
+        let now = begun + Duration::from_secs(seconds);
+        assert_eq!(departure.complete(&client, now).await.unwrap(), expected);
+    }
+}
+
 #[tokio::test]
 async fn the_hook_is_completed_only_after_the_load_balancer_has_let_go() {
     for network_balancer in [false, true] {
@@ -244,7 +284,7 @@ async fn the_hook_is_completed_only_after_the_load_balancer_has_let_go() {
         aws.account().network_balancer = network_balancer;
         aws.account().deregistration_delay = Duration::from_secs(300);
         let begun = Instant::now();
-        let departure = Departure::begin(&client, &id, begun)
+        let departure = Departure::begin(&client, &id, &scale_in(), begun)
             .await
             .unwrap()
             .unwrap();

@@ -148,18 +148,13 @@ impl Instance<'_> {
             .is_some_and(|record| record.aws_cluster.is_some());
         let departure = loop {
             let begin = async {
-                Ok(Departure::begin(
-                    self.client,
-                    &self.metadata.instance_id().await?,
-                    Instant::now(),
-                )
-                .await?)
+                let instance = self.metadata.instance_id().await?;
+                Ok(Departure::begin(self.client, &instance, &notice, Instant::now()).await?)
             };
             let begun = log.note(begin.await);
-            // A notice without a deadline comes from the group, which deregisters the instance itself.
             let is_deregistered = match &begun {
                 Some(departure) => departure.as_ref().is_some_and(Departure::has_deregistered),
-                None => is_managed && notice.deadline.is_none(),
+                None => is_managed && Departure::is_by_group(&notice),
             };
             match is_deregistered {
                 true => self.views.hide_drain(),

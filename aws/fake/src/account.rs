@@ -29,6 +29,8 @@ pub struct Account {
     pub invocations: Vec<Invocation>,
     /// Whether the target group belongs to a Network Load Balancer.
     pub network_balancer: bool,
+    /// Whether the group also lists a target group that was deleted.
+    pub deleted_target_group: bool,
     /// How long a deregistered target drains.
     pub deregistration_delay: Duration,
     /// Whether the group has the health check type ELB and no hook, and instances have a hop limit of 2.

@@ -9,6 +9,8 @@ use crate::account::{Account, Invocation, LIFECYCLE, Target};
 
 const DOCUMENT: &str = include_str!("../../../docs/aws/deploy-document.json");
 
+const DELETED: &str = "arn:deleted";
+
 /// The body, or an error code.
 type Answer = Result<String, &'static str>;
 
@@ -60,6 +62,9 @@ impl Account {
                     ),
                 ])
             }
+            ("elasticloadbalancing", _) if input.to_string().contains(DELETED) => {
+                Err("TargetGroupNotFound")
+            }
             (_, "DescribeTargetGroups") => xml(&[(
                 "member/Protocol",
                 if self.network_balancer { "TCP" } else { "HTTP" },
@@ -86,10 +91,14 @@ impl Account {
         };
         match action {
             "DescribeAutoScalingInstances" => xml(&[("AutoScalingGroupName", "swarmlet-prod")]),
-            "DescribeAutoScalingGroups" => xml(&[
-                ("HealthCheckType", check),
-                ("TargetGroupARNs/member", "arn:web"),
-            ]),
+            "DescribeAutoScalingGroups" => {
+                let mut fields = vec![("HealthCheckType", check)];
+                if self.deleted_target_group {
+                    fields.push(("TargetGroupARNs/member", DELETED));
+                }
+                fields.push(("TargetGroupARNs/member", "arn:web"));
+                xml(&fields)
+            }
             "DescribeLifecycleHooks" => xml(&[
                 ("LifecycleHookName", hook),
                 ("LifecycleHookName", "swarmlet-join"),
