@@ -13,6 +13,7 @@ mod error;
 mod filters;
 #[cfg(test)]
 mod fuzz;
+mod handshakes;
 mod json;
 mod server;
 mod spec;

@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::api::{Api, Client};
 use crate::endpoints;
+use crate::handshakes::Handshakes;
 use crate::tls::TlsPort;
 
 /// Connections of one process or address. A log collector has one for each container.
@@ -31,9 +32,6 @@ const PER_LISTENER: usize = 4 * PER_CLIENT;
 
 /// Limit for the next request of a connection. Clients in Go close idle connections earlier, so they never race with this.
 const IDLE: Duration = Duration::from_secs(100);
-
-/// Until then, anyone who reaches the port holds a connection.
-const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// Pause after a failed accept, which usually means that no file descriptor is free.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -69,28 +67,24 @@ pub async fn serve(
     };
     let remote = async {
         let Some(port) = port else { return };
-        let clients = Quota::new(PER_CLIENT, PER_LISTENER);
+        let (clients, mut handshakes) =
+            (Quota::new(PER_CLIENT, PER_LISTENER), Handshakes::default());
         loop {
-            if let Some((stream, peer)) = accepted(port.listener.accept().await).await
-                && let client = Client::Address(peer.ip())
-                && let Some(permit) = clients.admit(client)
-                && stream.set_nodelay(true).is_ok()
-            {
-                let (api, stop, handshake) =
-                    (api.clone(), stop.clone(), port.acceptor.accept(stream));
-                tasks.spawn(async move {
-                    match timeout(HANDSHAKE, handshake)
-                        .await
-                        .unwrap_or_else(|late| Err(late.into()))
+            tokio::select! {
+                arrived = port.listener.accept() => {
+                    if let Some((stream, peer)) = accepted(arrived).await
+                        && stream.set_nodelay(true).is_ok()
                     {
-                        Ok(stream) => {
-                            connection(api, Either::Right(stream), client, permit, stop).await
-                        }
-                        Err(error) => {
-                            tracing::debug!(%peer, %error, "refused a client of the Docker API")
-                        }
+                        handshakes.begin(peer.ip(), port.acceptor.accept(stream));
                     }
-                });
+                }
+                (address, stream) = handshakes.next() => {
+                    let client = Client::Address(address);
+                    if let Some(permit) = clients.admit(client) {
+                        let stream = Either::Right(stream);
+                        tasks.spawn(connection(api.clone(), stream, client, permit, stop.clone()));
+                    }
+                }
             }
         }
     };
