@@ -341,10 +341,9 @@ fn command(field: &Item<'_>) -> Vec<String> {
     command.unwrap_or_default()
 }
 
-/// Without a driver, the options are for the engine's default one, which is `json-file` unless it is changed.
 fn logging(section: &Item<'_>) -> LogDriver {
     let mut driver = LogDriver {
-        name: "json-file".to_owned(),
+        name: LogDriver::DEFAULT.to_owned(),
         ..LogDriver::default()
     };
     for field in section.entries() {

@@ -33,6 +33,9 @@ const ATTRIBUTES: [&str; 5] = ["labels", "labels-regex", "env", "env-regex", "ta
 const FILES: [&str; 3] = ["max-size", "max-file", "compress"];
 
 impl LogDriver {
+    /// The driver for options that are given without one. Engines use it unless they are configured otherwise.
+    pub const DEFAULT: &str = "json-file";
+
     /// Checks the options of drivers that store logs on the node. The options of other drivers and of plugins
     /// depend on the engine's version; the engine rejects the task if they are wrong.
     pub(super) fn validate(&self) -> Result<(), InvalidSpec> {

@@ -17,7 +17,7 @@ use super::networks::INGRESS_ID;
 use crate::api::Api;
 use crate::call::{Call, created, ok};
 use crate::error::{ApiError, Result};
-use crate::json::{Shape, is_zero, sparse};
+use crate::json::{Shape, is_zero, sparse, warn};
 use crate::spec::{self, Form, Write, encode};
 
 pub(super) async fn list(api: &Api, call: Call) -> Result {
@@ -96,6 +96,10 @@ pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
             "unrecognized rollback option {}",
             call.text("rollback")
         )));
+    }
+    if call.text("registryAuthFrom") == "previous-spec" {
+        let reason = "the service keeps its current credentials";
+        warn(&mut call.warnings, "registryAuthFrom", reason);
     }
     let ended = service
         .update_status

@@ -1,6 +1,8 @@
 //! Applies the difference between two decoded specifications to the stored one.
 
-use swarmlet_core::model::{ContainerSpec, PortMode, PortSpec, ServiceSpec, UpdateConfig};
+use swarmlet_core::model::{
+    ContainerSpec, PortMode, PortSpec, Protocol, ServiceSpec, UpdateConfig,
+};
 
 use super::privileges;
 use crate::json::warn;
@@ -31,32 +33,17 @@ pub(super) fn apply(
         name, labels, mode, lb.endpoint_mode, task.resources, task.restart, task.force_update, task.log_driver,
         task.networks, task.placement.constraints, task.placement.preferences, task.placement.max_replicas
     );
-    // Docker's command line lists the platforms of an image here. They add nothing if the cluster knows them already.
-    let is_known = stored
-        .task
-        .container()
-        .zip(new.task.container())
-        .is_some_and(|(known, sent)| {
-            let is_listed = |platform| new.task.placement.platforms.contains(platform);
-            known.image == sent.image
-                && !known.platforms.is_empty()
-                && known.platforms.iter().all(is_listed)
-        });
-    if !is_known || !old.task.placement.platforms.is_empty() {
+    if !has_no_news_about_platforms(stored, old, new) {
         take_changed!(stored, old, new: task.placement.platforms);
     }
     update(&mut stored.update, &old.update, &new.update, warnings);
     update(&mut stored.rollback, &old.rollback, &new.rollback, warnings);
     if old.ports != new.ports {
         let mut ports = ports(&stored.ports, &new.ports);
-        // Checks use the first port by default, and Docker's command line sorts the list.
-        if stored
-            .task
-            .containers
-            .iter()
-            .any(|container| container.check.is_some())
-        {
-            ports.sort_by_key(|port| stored.ports.first() != Some(port));
+        // Checks use the first TCP port by default, and Docker's command line sorts the list.
+        let check = stored.task.container().and_then(|one| one.check.as_ref());
+        if let Some(target) = check.and_then(|check| check.target(&stored.ports)) {
+            ports.sort_by_key(|port| (port.protocol, port.target) != (Protocol::Tcp, target));
         }
         stored.ports = ports;
     }
@@ -67,6 +54,19 @@ pub(super) fn apply(
     ) {
         container(stored, old, new);
     }
+}
+
+/// Docker's command line lists the platforms of an image if it has asked the registry, and otherwise none. Neither is a
+/// reason to replace the tasks of an unchanged image.
+fn has_no_news_about_platforms(stored: &ServiceSpec, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let Some((known, sent)) = stored.task.container().zip(new.task.container()) else {
+        return false;
+    };
+    let listed = &new.task.placement.platforms;
+    let are_known = old.task.placement.platforms.is_empty()
+        && !known.platforms.is_empty()
+        && known.platforms.iter().all(|one| listed.contains(one));
+    known.image == sent.image && (listed.is_empty() || are_known)
 }
 
 fn update(

@@ -41,7 +41,10 @@ pub(super) fn service(json: &Value, networks: &[Network]) -> Result<ServiceSpec>
         placement: placement(&template["Placement"])?,
         force_update: template["ForceUpdate"].number(),
         log_driver: template.get("LogDriver").map(|json| LogDriver {
-            name: json["Name"].string(),
+            name: json["Name"]
+                .as_str()
+                .unwrap_or(LogDriver::DEFAULT)
+                .to_owned(),
             options: json["Options"].labels(),
         }),
         networks: each(

@@ -14,9 +14,7 @@ pub(crate) mod tests;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swarmlet_core::edit;
-use swarmlet_core::model::{
-    ContainerSpec, EngineNetwork, Network, Preference, ServiceSpec, UpdateConfig,
-};
+use swarmlet_core::model::{ContainerSpec, EngineNetwork, Network, Preference, ServiceSpec};
 
 use crate::call::ApiVersion;
 use crate::error::{ApiError, Result};
@@ -158,14 +156,8 @@ impl Write<'_> {
                 warn(self.warnings, name, "the engine's default applies");
             }
         }
-        if task["LogDriver"].get("Name").is_none()
-            && task["LogDriver"].take().get("Options").is_some()
-        {
-            warn(
-                self.warnings,
-                "LogDriver.Options",
-                "they need the name of a driver",
-            );
+        if ["Name", "Options"].map(|name| task["LogDriver"].get(name)) == [None; 2] {
+            task["LogDriver"].take();
         }
         shape::SERVICE.read(&spec, self.warnings)
     }
@@ -212,13 +204,14 @@ pub(crate) fn insert_defaults(json: &mut Value, spec: &ServiceSpec) -> Result<()
         &mut task["RestartPolicy"]["Delay"],
         encode::nanoseconds(Some(spec.task.restart.delay())),
     );
-    for name in ["UpdateConfig", "RollbackConfig"]
-        .into_iter()
-        .filter(|_| !spec.mode.is_job())
-    {
-        let defaults = encode::update(&UpdateConfig::default().in_effect());
-        fill(&mut json[name], defaults.clone());
-        fill(&mut json[name]["Monitor"], defaults["Monitor"].clone());
+    let configs = [
+        ("UpdateConfig", &spec.update),
+        ("RollbackConfig", &spec.rollback),
+    ];
+    for (name, config) in configs.into_iter().filter(|_| !spec.mode.is_job()) {
+        let in_effect = encode::update(&config.in_effect());
+        fill(&mut json[name], in_effect.clone());
+        fill(&mut json[name]["Monitor"], in_effect["Monitor"].clone());
     }
     *json = shape::SERVICE.read(json, &mut Vec::new())?;
     Ok(())

@@ -1,4 +1,6 @@
-use swarmlet_core::model::{Autoscale, NetworkId, NetworkSpec, Timestamp, Version};
+use std::time::Duration;
+
+use swarmlet_core::model::{Autoscale, Check, NetworkId, NetworkSpec, Probe, Timestamp, Version};
 
 use super::*;
 
@@ -213,4 +215,61 @@ fn the_go_clients_spelling_of_an_image_is_no_change() {
         let updated = update(&create(&with(stored)), &with(sent));
         assert_eq!(updated.task.containers[0].image, expected);
     }
+}
+
+#[test]
+fn a_deployment_that_does_not_ask_the_registry_keeps_the_platforms() {
+    let mut resolved = plain();
+    resolved["TaskTemplate"]["Placement"] =
+        json!({"Platforms": [{"OS": "linux", "Architecture": "amd64"}]});
+    let spec = create(&resolved);
+    assert_eq!(native(&update(&spec, &plain())), native(&spec));
+
+    let mut other = plain();
+    other["TaskTemplate"]["containerspec"]["Image"] = json!("httpd");
+    assert_eq!(update(&spec, &other).task.placement.platforms, []);
+}
+
+#[test]
+fn log_options_need_no_driver() {
+    let mut json = plain();
+    json["TaskTemplate"]["LogDriver"] = json!({});
+    assert_eq!(create(&json).task.log_driver, None);
+
+    let given = json!({"Options": {"max-size": "10m"}});
+    json["TaskTemplate"]["LogDriver"] = given.clone();
+    let (spec, warnings) = write(None, &json, 51).unwrap();
+    let driver = spec.task.log_driver.as_ref().unwrap();
+    assert_eq!(
+        (&*driver.name, &*driver.options["max-size"], &*warnings),
+        ("json-file", "10m", "")
+    );
+    assert_eq!(read(&spec)["TaskTemplate"]["LogDriver"], given);
+}
+
+#[test]
+fn a_check_keeps_its_port_if_the_client_sorts_the_ports() {
+    let with = |ports: [(u16, u16); 2]| {
+        let ports = ports.map(|(from, to)| json!({"PublishedPort": from, "TargetPort": to}));
+        let mut json = plain();
+        json["EndpointSpec"] = json!({"Ports": ports});
+        json
+    };
+    let mut spec = create(&with([(9000, 80), (8080, 9090)]));
+    let check = Check {
+        probe: Probe::Tcp { port: None },
+        timing: Default::default(),
+    };
+    spec.task.containers[0].check = Some(check.clone());
+    let updated = update(&spec, &with([(8080, 9090), (9001, 80)]));
+    assert_eq!(check.target(&updated.ports), Some(80));
+}
+
+#[test]
+fn a_monitor_of_zero_survives_inserted_defaults() {
+    let mut spec = native(&create(&plain()));
+    spec.update.monitor = Some(Duration::ZERO);
+    let mut json = read(&spec);
+    insert_defaults(&mut json, &spec).unwrap();
+    assert_eq!(update(&spec, &json).in_effect(), spec.in_effect());
 }
