@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
+use swarmlet_proto::durable;
 
 use super::SshHost;
 
@@ -70,11 +71,9 @@ impl SavedFile {
             return Ok(false);
         }
         let text = serde_json::to_string_pretty(cluster)? + "\n";
-        let new = self.0.with_extension("new");
         let directory = self.0.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(directory)
-            .and_then(|()| fs::write(&new, text))
-            .and_then(|()| fs::rename(&new, &self.0))
+            .and_then(|()| durable::replace(&self.0, &[text.as_bytes()]))
             .with_context(|| format!("cannot write {}", self.0.display()))?;
         Ok(true)
     }

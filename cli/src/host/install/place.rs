@@ -7,6 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use swarmlet_proto::durable;
 
 /// Result of installing a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,8 +45,7 @@ pub(super) fn place(path: PathBuf, bytes: &[u8], mode: u32) -> Result<Change> {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }
-        let mut temporary = path.clone().into_os_string();
-        temporary.push(".new");
+        let temporary = durable::new_name(&path);
         let mut file = OpenOptions::new()
             .create(true)
             .write(true)
@@ -56,7 +56,7 @@ pub(super) fn place(path: PathBuf, bytes: &[u8], mode: u32) -> Result<Change> {
         file.set_permissions(fs::Permissions::from_mode(mode))?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(&temporary, &path)
+        durable::publish(&temporary, &path)
     };
     write().with_context(|| format!("cannot write {}", path.display()))?;
     Ok(Change::Written(path))
