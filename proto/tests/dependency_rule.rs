@@ -127,13 +127,10 @@ fn workspace_crates(manifest: &str) -> BTreeSet<String> {
     found
 }
 
-/// `core/tests/frozen_rules.rs` has rules for the modules of this crate.
-const CORE: &str = "core";
-
 #[test]
 fn folders_of_a_crate_do_not_depend_on_each_other_in_a_circle() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for (name, _) in ALLOWED.iter().filter(|(name, _)| *name != CORE) {
+    for (name, _) in ALLOWED {
         let source = root.join(name).join("src");
         let modules = Modules::read(&source);
         let circle = modules.circle();
