@@ -7,9 +7,9 @@
 //! | node | its balancer counts as |
 //! |---|---|
 //! | ready, acknowledged | idle, or busy until the drain timeout |
-//! | ready, not acknowledged | awaited for as long as a dead node would stay ready, plus [`ACKNOWLEDGE_WITHIN`] |
-//! | silent since the task began to drain | busy: balancers outlive their node's daemon |
-//! | silent since before the drain | idle |
+//! | ready, not acknowledged | awaited for as long as a dead node would stay ready, plus [`ACKNOWLEDGE_WITHIN`]; then busy |
+//! | unknown, or down since the task began to drain | busy: it may only be slow, and balancers outlive their daemon |
+//! | down since before the drain | idle |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +23,7 @@ use crate::model::{
 use crate::state::State;
 use crate::{liveness, notices};
 
-/// The longest wait for the balancer of a live node: longer than any healthy balancer takes, and short enough that
-/// a hung one does not delay every scale-down.
+/// How long the balancer of a live node can delay a stop beyond the drain timeout. Any healthy balancer is faster.
 pub const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The last report of each node's balancer. Only the leader has them; after a change of leader, nodes report
@@ -160,11 +159,11 @@ impl Drain<'_> {
     fn balancer(&self, node: &Node, ack: Option<&NodeAck>) -> Balancer {
         let status = &node.status;
         if status.state != NodeState::Ready {
-            let was_there = status.since >= self.since;
-            return if was_there {
-                Balancer::Busy
-            } else {
+            let was_gone = status.state == NodeState::Down && status.since < self.since;
+            return if was_gone {
                 Balancer::Idle
+            } else {
+                Balancer::Busy
             };
         }
         match ack.filter(|ack| ack.version >= self.version) {
@@ -176,7 +175,7 @@ impl Drain<'_> {
                 let silent = self.now.since(self.since.max(status.since));
                 match silent.min(self.leader_for) < self.grace + ACKNOWLEDGE_WITHIN {
                     true => Balancer::Awaited,
-                    false => Balancer::Idle,
+                    false => Balancer::Busy,
                 }
             }
         }

@@ -87,12 +87,12 @@ fn the_reason_says_why_the_task_may_stop() {
     check(1, 10_000, late);
 }
 
-/// A node whose daemon died is unknown after 4 s, and counts as busy from then on.
 #[test]
-fn silence_of_a_node_that_stays_ready_counts_for_six_seconds() {
-    check([Some((0, 0)), None], 6_000, true);
-    check([Some((0, 0)), Some((-1, 5))], 6_000, true);
-    check([None, None], 6_000, true);
+fn a_balancer_that_does_not_acknowledge_may_have_connections() {
+    for slow in [None, Some((-1, 0))] {
+        check([Some((0, 0)), slow], 9_999, false);
+        check([Some((0, 0)), slow], 10_000, true);
+    }
 }
 
 #[test]
@@ -104,7 +104,15 @@ fn connections_are_waited_for_until_the_timeout() {
 }
 
 #[test]
-fn a_balancer_that_was_away_before_is_not_waited_for() {
+fn only_a_node_that_was_down_before_is_not_waited_for() {
+    assert_eq!(
+        [NodeState::Down, NodeState::Unknown].map(stops_without),
+        [1, 0]
+    );
+}
+
+/// The number of tasks that stop at once, while another node was in this state before their drain.
+fn stops_without(away: NodeState) -> usize {
     let mut world = World::new(3);
     let mut ng = spec("ng", 1);
     ng.ports = vec![ingress(80, 80)];
@@ -115,7 +123,7 @@ fn a_balancer_that_was_away_before_is_not_waited_for() {
     let other = (1..=3)
         .find(|&number| Some(node_id(number)) != own)
         .unwrap();
-    world.node_is(other, NodeState::Unknown);
+    world.node_is(other, away);
     world.pass(Duration::from_secs(1));
     world.scale(1, 0);
     world.settle();
@@ -123,7 +131,7 @@ fn a_balancer_that_was_away_before_is_not_waited_for() {
     for number in (1..=3).filter(|&number| number != other) {
         acks.hear(&node_id(number), ack(world.state.version()));
     }
-    assert_eq!(advance(&world.state, &acks, world.now).len(), 1);
+    advance(&world.state, &acks, world.now).len()
 }
 
 /// Only the daemon of a node may have died, for example a manager's. Its balancer keeps its connections, and its
@@ -155,7 +163,7 @@ fn a_node_that_falls_silent_may_still_have_connections() {
 #[test]
 fn a_new_leader_waits_until_every_node_could_be_heard() {
     let (mut world, id) = draining();
-    world.pass(Duration::from_secs(9));
+    world.pass(Duration::from_secs(10));
     let told = |leader_for| {
         let nobody = Acks {
             leader_for: Duration::from_millis(leader_for),
