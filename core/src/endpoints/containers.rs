@@ -163,17 +163,14 @@ fn progress(state: &State, task: &Task, serving: &[NodeState]) -> NetworkTaskSta
 /// Whether other containers may have connections to a task that another task could take over. If there is none, a drain
 /// would only delay the successor.
 pub(super) fn can_be_spared(state: &State, task: &Task, serving: &[NodeState]) -> bool {
-    let listens = |task: &Task| {
-        let container = task.status.container.as_ref();
-        container.is_some_and(|container| !container.listening.is_empty())
-    };
     let has_address = |service: &Service| !service.addresses.is_empty();
     let takes_over = |other: &Task| {
         let is_ready = || progress(state, other, serving) == NetworkTaskState::Ready;
-        other.id != task.id && listens(other) && is_ready()
+        // The task of another slot may listen at any moment. A successor in this slot may wait for this task's end.
+        other.id != task.id && (other.listens() || other.slot != task.slot) && is_ready()
     };
     !task.networks.is_empty()
-        && listens(task)
+        && task.listens()
         && state.service(&task.service).is_some_and(has_address)
         && state.tasks_of(&task.service).any(takes_over)
 }

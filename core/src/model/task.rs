@@ -69,6 +69,13 @@ pub struct Task {
 }
 
 impl Task {
+    /// Whether its node has reported an open TCP port in a network of the cluster.
+    #[must_use]
+    pub fn listens(&self) -> bool {
+        let container = self.status.container.as_ref();
+        container.is_some_and(|container| !container.listening.is_empty())
+    }
+
     /// The name in tables: `service.slot`, or `service.node` if the service runs one task per node.
     #[must_use]
     pub fn name(&self) -> String {

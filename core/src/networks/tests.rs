@@ -542,7 +542,7 @@ fn a_task_drains_if_another_one_can_take_over_its_connections() {
     assert!(!drains(&[port], |_| {}, false), "it is the only one");
     assert!(!drains(&[port, port], |_| {}, true), "the other one stops");
     assert!(!drains(&[None, port], |_| {}, false));
-    assert!(!drains(&[port, None], |_| {}, false));
+    assert!(drains(&[port, None], |_| {}, false), "the other one starts");
     let to_tasks = |spec: &mut ServiceSpec| spec.lb.endpoint_mode = Some(EndpointMode::Dnsrr);
     assert!(!drains(&[port, port], to_tasks, false));
 }

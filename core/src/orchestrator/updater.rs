@@ -237,7 +237,7 @@ impl Update<'_> {
     /// Slots that still have to be changed, starting with those that do not serve.
     fn candidates(&self) -> impl Iterator<Item = u32> {
         let policy = &self.service.spec.task.restart;
-        let mut slots: Vec<(bool, u32)> = self
+        let mut slots: Vec<([bool; 2], u32)> = self
             .slots
             .iter()
             .filter(|change| change.new.is_none() && !change.failed)
@@ -247,8 +247,11 @@ impl Update<'_> {
                     change.slot.displaced.is_empty() && finished.any(|task| is_over(task, policy))
                 };
                 match change.old {
-                    Some(old) => Some((old.status.state == TaskState::Running, change.number)),
-                    None => ended().then_some((false, change.number)),
+                    Some(old) => Some((
+                        [old.status.state == TaskState::Running, old.listens()],
+                        change.number,
+                    )),
+                    None => ended().then_some(([false; 2], change.number)),
                 }
             })
             .collect();

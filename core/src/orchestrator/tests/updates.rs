@@ -350,6 +350,23 @@ fn slots_that_do_not_serve_are_replaced_first() {
 }
 
 #[test]
+fn slots_that_do_not_listen_yet_are_replaced_first() {
+    let mut world = running(1, 2);
+    let first = world.members().into_iter().find(|task| task.slot == 1);
+    let first = first.unwrap();
+    let mut status = crate::testing::observed(&first, TaskState::Running);
+    status.container.get_or_insert_default().listening = vec![80];
+    world.ok(Command::ReportTask {
+        id: first.id,
+        by: first.node,
+        status: Box::new(status),
+    });
+    world.update(1, |spec| spec.task.force_update += 1);
+    world.settle();
+    assert_eq!(renewed(&world), [2]);
+}
+
+#[test]
 fn the_successor_of_an_ended_task_occupies_a_seat() {
     let mut world = running(1, 2);
     let ended = world.members().into_iter().find(|task| task.slot == 2);
