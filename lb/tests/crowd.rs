@@ -191,10 +191,8 @@ async fn ten_thousand_at_once_are_served_or_wait() {
         "descriptors: {baseline} before, {} now",
         outside.held().descriptors
     );
-    // Each engine opens one netlink socket when it first needs it.
-    let engines = std::thread::available_parallelism().unwrap().get();
     until("descriptors are back", async || {
-        outside.held().descriptors <= baseline + engines
+        outside.held().descriptors <= baseline
     })
     .await;
     balancer.shutdown().await.unwrap();

@@ -53,10 +53,24 @@ impl Outside {
             .and_then(|line| line.split_whitespace().nth(1))
             .unwrap();
         Held {
-            descriptors: std::fs::read_dir(process.join("fd")).unwrap().count(),
+            descriptors: descriptors(&process),
             resident: kib.parse::<u64>().unwrap() * 1024,
         }
     }
+}
+
+/// Counts the open files of a process, except netlink sockets: each engine opens one when it first needs it, and keeps it.
+fn descriptors(process: &Path) -> usize {
+    let netlink = std::fs::read_to_string(process.join("net/netlink")).unwrap();
+    let inodes = netlink
+        .lines()
+        .filter_map(|line| line.split_whitespace().last());
+    let kept: Vec<PathBuf> = inodes
+        .map(|inode| format!("socket:[{inode}]").into())
+        .collect();
+    let open = std::fs::read_dir(process.join("fd")).unwrap();
+    let targets = open.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    targets.filter(|target| !kept.contains(target)).count()
 }
 
 impl Drop for Outside {
