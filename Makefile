@@ -153,7 +153,7 @@ test-hosts: test-build ## Clusters on separate hosts: network namespaces, each w
 	$(DEBUG)/hosts 1 env -C $(CURDIR) $(TEST) --test docker -- --nocapture
 
 faults-doc: test-build ## Writes docs/faults.md from the measurements of the last test-hosts.
-	$(TEST) -q --test clusters -- --list --skip script:: faults:: package:: leader_is_killed a_leaving_node grace:: \
+	$(TEST) -q --test clusters -- --list --skip script:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
 	cp $(TARGET_DIR)/faults.md docs/faults.md
 

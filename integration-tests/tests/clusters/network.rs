@@ -194,6 +194,28 @@ fn clean_up_like_an_administrator(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Without live-restore, the containers stop with their engine.
+fn names_work_after_an_engine_has_restarted(cluster: &Cluster) -> Result<()> {
+    let two = &cluster.hosts[1];
+    two.stop_engine()?;
+    two.restart_engine()?;
+    wait_until(LATER, "answers of db on both hosts", || {
+        peer(two, "db", &["listen"])?.success()?;
+        for host in cluster.hosts.iter() {
+            peer(host, "web", &["ask", "db:5432"])?.success()?;
+        }
+        Ok(Some(()))
+    })
+}
+
+/// The only manager stops, and the worker's daemon restarts without it.
+fn lose_all_managers(cluster: &Cluster) -> Result<()> {
+    let worker = &cluster.hosts[1];
+    cluster.kill_daemon(&cluster.hosts[0])?;
+    cluster.kill_daemon(worker)?;
+    cluster.start_daemon(worker).map(drop)
+}
+
 /// Everything that `doctor` lists is gone after the node has left.
 fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
     let host = &cluster.hosts[1];
@@ -243,6 +265,12 @@ fn containers_reach_each_other() {
         clean_up_like_an_administrator(&cluster)
     })
     .unwrap();
+    names_work_after_an_engine_has_restarted(&cluster).unwrap();
+    under_load(&cluster, "all managers lost", || {
+        lose_all_managers(&cluster)
+    })
+    .unwrap();
+    cluster.start_daemon(&cluster.hosts[0]).unwrap();
     cluster.all_ready().unwrap();
     nothing_is_left_in_the_kernel(&cluster).unwrap();
 }

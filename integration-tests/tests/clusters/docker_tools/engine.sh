@@ -28,6 +28,8 @@ DOCKER_BUILDKIT=0 build docker
 for client in $(type -ap docker); do
     if DOCKER_BUILDKIT=1 "$client" build --help | grep -e --progress; then
         DOCKER_BUILDKIT=1 build "$client"
-        break
+        exit
     fi
 done
+echo "no docker command has BuildKit: install the package docker-buildx" >&2
+exit 1

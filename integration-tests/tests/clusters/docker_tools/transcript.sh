@@ -8,11 +8,13 @@ type_in() {
     printf '\n$ docker %s\n' "$2"
     eval "timeout 90 docker $2" >said 2>&1
     [ $? = "$1" ] || { cat said && echo "expected the status $1: $2" >&2 && exit 1; }
-    # The last line hides known differences in the words of errors.
+    # The last two lines hide known differences in the words of errors, and a race in Docker Swarm: two tasks that stop
+    # together both remove their network, and one of them fails.
     sed -E 's/\b[a-z0-9]{25}\b/ID/g; s/^[a-z0-9]{12}\b/ID/; s/\.[a-z0-9]{12}@/.ID@/
         s/([0-9]+|[Ll]ess than a|[Aa]bout a) (second|minute)s? ago/TIME/g
         s/20[0-9-]{8}[T ][0-9:.]+(Z| \+0000 utc)/TIME/g; s/"Index": [0-9]+/"Index": N/; s/[ \t]+/ /g; s/ $//
-        s/rpc error: code = \w+ desc = //; s/Invalid filter/invalid filter/; s/ as an ingress port//' said
+        s/rpc error: code = \w+ desc = //; s/Invalid filter/invalid filter/; s/ as an ingress port//
+        s/Failed TIME "error while removing network.*/Shutdown TIME/' said
 }
 ok() { type_in 0 "$1"; }
 fails() { type_in 1 "$1"; }
@@ -70,9 +72,12 @@ attached 'service scale web=3'
 ok 'service ps web --filter desired-state=running --no-trunc'
 ok 'service update --detach --label-rm tier --label-add a=b web'
 ok 'service rollback --detach web'
+attached 'service update --force --publish-add 17082:81 --secret-rm one --secret-add source=one,target=key --network-rm front web'
+ok 'service inspect web --format "{{json .Spec}} {{json .Endpoint.Ports}}"'
 ok 'service scale --detach web=1'
 runs web 1
 attached 'service create --name job --no-resolve-image --mode replicated-job --replicas 2 busybox true'
+attached 'service create --name once --no-resolve-image --mode global-job busybox true'
 ok 'service create --detach --name each --no-resolve-image --mode global busybox sleep 600'
 runs each 1
 soon 'docker service ls -f name=web | grep " 1/1"'
@@ -84,7 +89,7 @@ fails 'service create --detach --name web --no-resolve-image busybox'
 fails 'service create --detach --name twin --no-resolve-image --publish 17080:80 busybox'
 fails 'service ps nothing'
 fails 'secret rm one'
-ok 'service rm web job each'
+ok 'service rm web job once each'
 fails 'service rm web'
 
 cat >shop.yaml <<END

@@ -1,9 +1,13 @@
 //! What users do to tasks' containers with `docker`.
 
-use std::{collections::BTreeSet, thread, time::Duration};
+use std::{
+    collections::BTreeSet,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::wait_until;
+use swarmlet_integration_tests::{measured::within, wait_until};
 
 use crate::cluster::{Cluster, SOON, TaskLine};
 
@@ -41,6 +45,7 @@ fn copied_and_paused_containers_cost_no_task() {
     assert_eq!(kept.lines().count(), 2, "the copy is its user's: {kept}");
     docker(&["rm", "copy"]);
 
+    let paused = Instant::now();
     docker(&["pause", &original]);
     let others: BTreeSet<String> = names
         .iter()
@@ -50,6 +55,11 @@ fn copied_and_paused_containers_cost_no_task() {
     for asked in cluster.hosts.iter() {
         cluster.answers(asked, 80, &others).unwrap();
     }
+    within(
+        "no host sends connections to a paused container after",
+        paused.elapsed(),
+        LOOKED,
+    );
     wait_until(SOON, "a task that says that it is paused", || {
         let listed = cluster.tasks(&cluster.hosts[0], "ng")?;
         let paused = listed.iter().filter(|task| task.error.contains("paused"));
@@ -57,7 +67,13 @@ fn copied_and_paused_containers_cost_no_task() {
         Ok(Some(()))
     })
     .unwrap();
+    let resumed = Instant::now();
     docker(&["unpause", &original]);
     assert_eq!(cluster.all_answer(80).unwrap(), names);
+    within(
+        "a resumed container answers on all hosts after",
+        resumed.elapsed(),
+        LOOKED,
+    );
     assert_eq!(tasks(&cluster).unwrap(), before);
 }

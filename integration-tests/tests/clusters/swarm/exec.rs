@@ -94,6 +94,19 @@ fn terminals_have_the_users_size(host: &Host, task: &str) -> Result<()> {
     Ok(())
 }
 
+/// Ctrl-C interrupts the command in the container, not the command line.
+fn keys_send_signals(host: &Host, task: &str) -> Result<()> {
+    // The key is repeated until the command has started. Without `isig`, an early one cannot interrupt the client.
+    let line = format!(
+        "for _ in $(seq 100); do sleep 0.3; printf '\\003'; done |
+         script -qec 'stty -isig; {} exec -it {task} {PEER} copy; echo code $?' /dev/null",
+        swarmlet_binary()?.display()
+    );
+    let shown = host.run("sh", &["-c", &line])?.success()?;
+    ensure!(shown.contains("code 130"), "{shown:?}");
+    Ok(())
+}
+
 #[test]
 fn commands_run_in_containers_of_all_hosts() {
     let cluster = Cluster::without_swarm().unwrap();
@@ -113,5 +126,6 @@ fn commands_run_in_containers_of_all_hosts() {
     for task in &tasks {
         input_is_passed_on_to_its_end(host, &task.name).unwrap();
         terminals_have_the_users_size(host, &task.name).unwrap();
+        keys_send_signals(host, &task.name).unwrap();
     }
 }

@@ -164,6 +164,9 @@ fn every_option_arrives_at_the_container() {
         report.answers.into_keys().collect::<Vec<_>>(),
         ["all-1-host2"]
     );
+    let by_ipv6 = ["--silent", "--noproxy", "*", "http://[::1]:8088/"];
+    let answer = cluster.hosts[1].run("curl", &by_ipv6).unwrap();
+    assert!(answer.stdout.contains("all-1-host2"), "{answer:?}");
     let report = cluster.ask(&cluster.hosts[0], 8088, 3).unwrap();
     assert_eq!(report.errors.get("connect refused"), Some(&3));
     cluster.swarmlet(&["service", "rm", "all"]).unwrap();

@@ -25,7 +25,21 @@ pub(super) fn query(cluster: &Cluster, service: &str, statement: &str) -> Result
 
 /// Rows appear on the replica, which the server sees under the replica's own address.
 pub(super) fn is_replicated(cluster: &Cluster) -> Result<()> {
+    // The code 2 of `pg_isready` means that PostgreSQL does not listen.
+    let waiter =
+        "until busybox nc db 5432 </dev/null; do sleep 0.2; done; pg_isready -h db; echo code $?";
+    let create = "service create --detach --name waiter --mode replicated-job postgres sh -c";
+    cluster.swarmlet(&Vec::from_iter(create.split(' ').chain([waiter])))?;
     type_section(cluster, "PostgreSQL with a replica", ("", ""))?;
+    let said = wait_until(LATER, "the end of the wait for the port", || {
+        let said = cluster.swarmlet(&["service", "logs", "waiter"])?;
+        Ok(said.contains("code").then_some(said))
+    })?;
+    ensure!(
+        said.contains("code 0") || said.contains("code 1\n"),
+        "{said}"
+    );
+    cluster.swarmlet(&["service", "rm", "waiter"])?;
     wait_until(LATER, "a database", || {
         query(cluster, "db", "CREATE TABLE words AS SELECT 'hello'").map(Some)
     })?;
