@@ -232,6 +232,11 @@ impl Crowd {
             let (daemon, balancer) = (memory.daemon, memory.balancer);
             text.push_str(&format!("| {load} | {daemon:.0} | {balancer:.0} |\n"));
         }
+        if self.connections < CONNECTIONS {
+            text.push_str(&format!(
+                "\nThis machine's limit of open files does not allow {CONNECTIONS} connections: a relay needs two files for each.\n"
+            ));
+        }
         text + &format!(
             "\nThe {} connections were opened one after the other, in {:.1} s. Then a third host joined. It answered for \
              all published ports {:.1} s after the start of `swarmlet join`, and a container on it reached all services \
