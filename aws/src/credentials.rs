@@ -1,4 +1,4 @@
-//! Where credentials come from. They are read anew for each call: their sources are local and renew them in time.
+//! The sources of credentials. Each call reads them again, because the sources are local and renew credentials in time.
 
 use hyper::Request;
 use hyper::header::AUTHORIZATION;

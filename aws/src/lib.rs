@@ -1,4 +1,4 @@
-//! A small client of AWS, and what is decided with it. The official SDK would add 40 crates and 11 MB for a dozen calls.
+//! A small AWS client, and the logic that uses it. The official SDK would add 40 crates and 11 MB for a dozen calls.
 //!
 //! Start reading at [`Client`], which signs and sends calls. Each other module adds the calls for one purpose:
 //!

@@ -1,4 +1,4 @@
-//! Reads from the metadata service whether the instance will go away.
+//! Reads notices from the metadata service. A notice announces that the instance will go away.
 
 use serde_json::Value;
 use swarmlet_core::model::{Notice, NoticeKind, Timestamp};

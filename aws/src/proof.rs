@@ -1,5 +1,5 @@
-//! Proves the identity of an instance to a manager: the instance signs `sts:GetCallerIdentity`, and the manager sends it.
-//! Neither needs a permission.
+//! Proves the identity of an instance to a manager. The instance signs an `sts:GetCallerIdentity` request, and the
+//! manager sends it to STS. Neither needs an IAM permission.
 
 use crate::client::{Call, Client, Proof};
 use crate::error::{AwsError, Result};

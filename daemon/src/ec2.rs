@@ -1,7 +1,7 @@
 //! Watches for the notices of an EC2 instance, and takes the host out of service in time.
 //!
-//! Three loops run side by side, so that neither AWS nor the managers can hold up the other's part. They outlive changes
-//! of the node's role.
+//! Three loops run concurrently, so that calls to AWS and calls to the managers cannot delay each other. The loops
+//! outlive changes of the node's role.
 
 use std::future::pending;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The TLS handshakes that are under way.
 //!
-//! Anyone who reaches the port can begin one. With a quota, strangers could keep all places with silent connections. A new
-//! handshake therefore replaces the oldest one.
+//! Anyone who reaches the port can begin one. If new handshakes were refused at the limit, idle connections could
+//! block all clients. At the limit, a new handshake therefore replaces the oldest one.
 
 use std::collections::VecDeque;
 use std::future::pending;

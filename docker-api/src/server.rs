@@ -1,4 +1,4 @@
-//! Accepts connections. Each has its own task, and no client can take all of them.
+//! Accepts connections. Each connection runs in a separate task, and no client can use up the connection limit.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,4 +1,4 @@
-//! The API on a TCP port. There is no way to serve it without client certificates.
+//! The API on a TCP port. Client certificates are always required.
 
 use std::error::Error;
 use std::net::SocketAddr;

@@ -1,11 +1,10 @@
-//! Limits the memory for bytes that one side has sent and the other side has not
-//! taken, over all connections.
+//! Limits the total memory of all connections for buffered bytes: those that
+//! were received from one side and not yet sent to the other.
 //!
 //! Each connection holds at most one receive's worth of bytes for each
-//! direction. This is little, but ten thousand slow readers of bulk data hold
-//! ten thousand times as much. Above half of the budget, connections receive in
-//! small steps. Above the whole budget, the connections that hold the most are
-//! reset, the largest first.
+//! direction. This adds up with ten thousand slow readers of bulk data. Above
+//! half of the budget, connections receive in small steps. Above the whole
+//! budget, connections are reset, starting with the one that holds the most.
 
 use std::sync::{
     Arc,

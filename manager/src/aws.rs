@@ -1,4 +1,4 @@
-//! What the leader of a cluster of `join --aws` does in AWS. Nothing else waits for it.
+//! The leader's calls to AWS, in a cluster created by `join --aws`. No other work waits for these calls.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,9 +1,9 @@
-//! Carries one connection over a link, which can be used again afterwards.
+//! Carries one connection over a link. The link can be reused afterwards.
 //!
-//! Each direction is a sequence of frames: the length as u32, and the bytes. A length of 0 is the
-//! end of the direction, and [`RESET`] a reset of the connection. Each direction has exactly one
-//! of them, as its last frame. The receiver of a reset sends its own last frame, if it has not
-//! done so yet. So both sides know when the link is free, after a reset as well.
+//! Each direction is a sequence of frames: the length as u32, and the bytes. A length of 0 ends
+//! the direction, and the length [`RESET`] resets the connection. Each direction ends with exactly
+//! one of these two frames. The receiver of a reset sends its last frame, if it has not done so
+//! yet. Both sides therefore know when the link is free, even after a reset.
 //!
 //! Both directions run in one task and share no lock.
 

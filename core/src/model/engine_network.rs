@@ -1,4 +1,4 @@
-//! Networks that every container engine has by itself: `bridge`, `host` and `none`.
+//! The built-in networks of every container engine: `bridge`, `host` and `none`.
 //!
 //! A service that names one of them is in no network of the cluster: other services do not find it by its name.
 

@@ -1,8 +1,8 @@
 //! The objects of a cluster: plain structs without behaviour, except for validation and defaults.
 //!
-//! Their fields correspond to Docker's `ServiceSpec`, `TaskSpec` and `NodeSpec`. A Docker-compatible API and
-//! Compose files are therefore translations into this model and need no model of their own. `Serialize` uses
-//! Docker's names (`PascalCase`) for `inspect` and `--format json`.
+//! Their fields correspond to Docker's `ServiceSpec`, `TaskSpec` and `NodeSpec`. Docker's API and Compose files
+//! are therefore translated into this model, and need no separate one. `Serialize` uses Docker's names
+//! (`PascalCase`) for `inspect` and `--format json`.
 
 mod autoscale;
 mod certificate;

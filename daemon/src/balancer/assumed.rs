@@ -1,7 +1,7 @@
-//! What a balancer may still do that has not reported since the table changed.
+//! Estimates the connections of a balancer that has not reported since the table changed.
 //!
-//! A draining task may stop once no balancer reports a connection to it. A balancer that does not answer
-//! must not look like one without connections.
+//! A draining task may stop once no balancer reports a connection to it. An unresponsive balancer must not
+//! count as having no connections.
 
 use std::collections::HashSet;
 

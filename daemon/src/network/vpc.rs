@@ -1,5 +1,5 @@
-//! The address blocks of the VPC of an EC2 instance. The host has a route only to its own subnet, so a network of
-//! containers could hide another one, such as that of a database.
+//! The address blocks of the VPC of an EC2 instance. The host has a route only to its own subnet, so a container
+//! network could hide another subnet, such as that of a database.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! `/events`: those of the cluster and those of the engine, in one stream.
+//! `/events`: the events of the cluster and of the engine, in one stream.
 
 use std::future::{pending, ready};
 use std::io;

@@ -1,4 +1,4 @@
-//! `/networks`: those of the cluster, which clients know by the driver `overlay`, together with the engine's.
+//! `/networks`: the networks of the cluster and of the engine. Cluster networks appear with the driver `overlay`.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! `/_ping`, `/version` and `/info`: the engine's answers with swarmlet's part. Clients begin with them, so they also work
-//! without the engine.
+//! `/_ping`, `/version` and `/info`: the engine's responses, with swarmlet's data added. Clients make these calls
+//! first, so the calls must also work while the engine is down.
 
 use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;

@@ -1,4 +1,4 @@
-//! Distinguishes containers that the engine stopped from containers that ended by themselves.
+//! Distinguishes containers that the engine stopped from containers that ended for another reason.
 //!
 //! An engine that shuts down, alone or with its machine, sends its containers their stop signal. Many programs then
 //! exit with 0, as if their work were done. The engine reports neither its start time nor why a container stopped.

@@ -1,7 +1,7 @@
 //! Data in volumes that files of the user's machine would hide.
 //!
 //! A directory without files becomes a volume. Later, `docker compose up` on the user's machine may have put a database
-//! into the directory. In the container, this file would take the place of the one with the data.
+//! into the directory. In the container, this file would hide the volume's file with the data.
 
 use std::collections::BTreeMap;
 
