@@ -5,7 +5,9 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, Output, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{
+    Host, Image, Output, sibling_binary, swarmlet_binary, wait_until,
+};
 
 use crate::cluster::{Cluster, SOON};
 
@@ -84,6 +86,43 @@ fn tools_find_what_they_need() -> Result<()> {
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     script(worker, &socket(worker), "engine.sh")?.success()?;
     script(manager, &socket(manager), "tools.py")?.success()?;
+    images_are_pinned(&cluster)
+}
+
+/// Docker's command line asks the registry through the socket. A deployment that does not ask again changes nothing.
+fn images_are_pinned(cluster: &Cluster) -> Result<()> {
+    let (manager, registry) = (&cluster.hosts[0], cluster.hosts.registry(5000)?);
+    let server = Image::new("server", &sibling_binary("hostname-server")?, &[]);
+    let digest = registry.push("app:latest", &server, 1)?;
+    let file = manager.namespace().directory().join("pinned.yaml");
+    let app = registry.reference("app");
+    let text = format!("{{version: '3.8', services: {{app: {{image: '{app}'}}}}}}");
+    fs::write(&file, text)?;
+    let docker = |words: &str| {
+        let words = format!("-H {} {words}", socket(manager));
+        manager.docker(&Vec::from_iter(words.split(' ')))?.success()
+    };
+    let deploy = format!(
+        "stack deploy --resolve-image changed -c {} pinned",
+        file.display()
+    );
+    let template = "service inspect --format={{.Spec.TaskTemplate|json}} pinned_app";
+    docker(&deploy)?;
+    let before = docker(template)?;
+    ensure!(
+        before.contains(&digest) && before.contains("Platforms"),
+        "{before}"
+    );
+    let tasks = wait_until(SOON, "a running task", || {
+        let tasks = cluster.tasks(manager, "pinned_app")?;
+        Ok(tasks.iter().any(|task| task.is("Running")).then_some(tasks))
+    })?;
+    docker(&deploy)?;
+    assert_eq!(docker(template)?, before);
+    assert_eq!(
+        docker("service ps --quiet pinned_app")?.lines().count(),
+        tasks.len()
+    );
     Ok(())
 }
 

@@ -156,6 +156,31 @@ class Tools(unittest.TestCase):
             shell("docker service scale -d loud=3")
             soon(lambda: len(running("loud")) == 3)
 
+    def test_versions_outside_the_range_are_refused(self):
+        for version, words in [("1.23", "too old"), ("9.99", "too new")]:
+            response = call("GET", f"/v{version}/services")
+            self.assertEqual(response.status, 400)
+            self.assertIn(words, json.load(response)["message"])
+
+    def test_past_events_and_the_log_of_one_task_can_be_read(self):
+        since = int(time.time()) - 1
+        shell("docker service create -d --no-resolve-image --name past busybox sh -c 'echo hello; sleep 600'")
+        [task] = soon(lambda: running("past"))
+        soon(lambda: shell(f"docker service logs --raw {task['ID']}") == "hello")
+        shell("docker service scale -d past=0 && docker service rm past && docker volume create past")
+        lines = shell(f"docker events --since {since} --until {int(time.time()) + 2} --format '{{{{json .}}}}'").splitlines()
+        events = [json.loads(line) for line in lines]
+        self.assertIn(("volume", "create"), [(one["Type"], one["Action"]) for one in events])
+        own = [one for one in events if one["Type"] == "service" and one["Actor"]["Attributes"]["name"] == "past"]
+        self.assertEqual([own[0]["Action"], own[-1]["Action"]], ["create", "remove"])
+        self.assertIn({"name": "past", "replicas.old": "1", "replicas.new": "0"}, [one["Actor"]["Attributes"] for one in own])
+
+    def test_a_prune_removes_only_unused_networks(self):
+        shell("docker network create --driver overlay unused")
+        self.assertIn("unused", shell("docker network prune --force"))
+        names = [one["Name"] for one in get("/networks", scope="swarm")]
+        self.assertEqual(["shop_default" in names, "unused" in names], [True, False])
+
     def test_logs_follow_and_a_stack_can_be_removed_with_waiting(self):
         shell("echo '{version: \"3.8\", services: {a: {image: busybox, command: watch -tn1 echo tick}}}' |"
               "docker stack deploy --resolve-image never -c - brief")
