@@ -23,7 +23,7 @@ use crate::model::{
 use crate::state::State;
 use crate::{liveness, notices};
 
-/// How long the balancer of a live node can delay a stop beyond the drain timeout. Any healthy balancer is faster.
+/// How long a balancer is awaited after a dead node would have become unknown. Any healthy balancer is faster.
 pub const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The last report of each node's balancer. Only the leader has them; after a change of leader, nodes report

@@ -13,8 +13,8 @@ const MAX_REASON_BYTES: usize = 200;
 /// The reason for stopping a task at its last call.
 pub(crate) const LAST_CALL: &str = "its host is about to stop";
 
-/// Time for the order to stop to reach a task, and for clocks that differ.
-const MARGIN: Duration = Duration::from_secs(5);
+/// Time for balancers to drop a task, for the order to stop to reach it, and for clocks that differ.
+const MARGIN: Duration = Duration::from_secs(10);
 
 /// The command that records a node's present notice, or its end; `None` if the state has it already.
 #[must_use]
@@ -202,13 +202,13 @@ mod tests {
         interrupt(&mut world, old.node.as_ref().unwrap());
         world.settle();
         let wakes = crate::next_deadline(&world.state, world.now).unwrap();
-        assert_eq!(wakes.since(world.now), Duration::from_secs(105));
+        assert_eq!(wakes.since(world.now), Duration::from_secs(100));
         let mut stays_after = |seconds| {
             world.pass(Duration::from_secs(seconds));
             world.settle();
             world.state.task(&old.id).unwrap().is_member()
         };
-        assert_eq!([stays_after(104), stays_after(1)], [true, false]);
+        assert_eq!([stays_after(99), stays_after(1)], [true, false]);
         assert_eq!(world.members().len(), 1);
     }
 
@@ -240,7 +240,7 @@ mod tests {
             )
             .len()
         };
-        assert_eq!([104, 105].map(stops), [0, 1]);
+        assert_eq!([99, 100].map(stops), [0, 1]);
         let vacant = |world: &World| is_vacant(&world.state, world.state.node(&node).unwrap());
         assert!(!vacant(&world));
         world.report(&task, TaskState::Shutdown);

@@ -3,12 +3,12 @@
 //! ```text
 //! node joins, comes back, becomes active, is labelled → it gets a task
 //! node is down, drained, removed, relabelled          → its task ends and is not replaced
-//! node is paused                                      → its task stays unchanged
+//! node is paused by a user                            → its task stays unchanged
 //! ```
 //!
 //! Each node has one slot. The slot's number has no meaning, except that all tasks of a slot are for the same
-//! node. A paused node accepts no new tasks. An update therefore skips it, and updates its task once the node is
-//! active again.
+//! node. A node that a user has paused accepts no new tasks. An update therefore skips it, and updates its task once
+//! the node is active again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

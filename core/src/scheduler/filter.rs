@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::constraint;
-use crate::model::{Availability, Node, NodeState, Platform, RuntimeKind, Task, TaskSpec};
+use crate::model::{Node, Platform, RuntimeKind, Task, TaskSpec};
 use crate::rules::placement::{self, Obstacle};
 use crate::schema;
 
@@ -119,9 +119,9 @@ pub(super) fn lasting(node: &Node, task: &Task) -> Result<(), Refusal> {
     by_nature(node, &task.spec)
 }
 
-/// Why a node can run no new task of a specification.
+/// Why a node can run no new task of a global service.
 pub(super) fn refuses(node: &Node, spec: &TaskSpec) -> Result<(), Refusal> {
-    if node.status.state != NodeState::Ready || node.spec.availability != Availability::Active {
+    if !node.is_ready() || !node.admits_global_tasks() {
         return Err(Refusal::NotAvailable);
     }
     by_nature(node, spec)
