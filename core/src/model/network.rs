@@ -205,6 +205,13 @@ mod tests {
     }
 
     #[test]
+    fn a_pool_holds_at_least_one_network() {
+        let fits = |text: &str| Network::fits_in(text.parse().unwrap());
+        let pools = ["10.208.0.0/12", "10.5.0.0/20", "10.5.0.0/21", "fd00::/8"];
+        assert_eq!(pools.map(fits), [true, true, false, false]);
+    }
+
+    #[test]
     fn the_addresses_of_a_block() {
         let block = |text: &str| text.parse::<Cidr>().unwrap().ipv4_block();
         let base = Ipv4Addr::new(10, 5, 0, 0).to_bits();
