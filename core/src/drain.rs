@@ -8,8 +8,9 @@
 //! |---|---|
 //! | ready, acknowledged | idle, or busy until the drain timeout |
 //! | ready, not acknowledged | awaited for as long as a dead node would stay ready, plus [`ACKNOWLEDGE_WITHIN`]; then busy |
-//! | unknown, or down since the task began to drain | busy: it may only be slow, and balancers outlive their daemon |
-//! | down since before the drain | idle |
+//! | silent since the task began to drain | busy: balancers outlive their node's daemon |
+//! | unknown, but its balancer has reported before | busy: it may only be slow |
+//! | otherwise silent since before the drain | idle |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -159,7 +160,8 @@ impl Drain<'_> {
     fn balancer(&self, node: &Node, ack: Option<&NodeAck>) -> Balancer {
         let status = &node.status;
         if status.state != NodeState::Ready {
-            let was_gone = status.state == NodeState::Down && status.since < self.since;
+            let is_slow = status.state == NodeState::Unknown && ack.is_some();
+            let was_gone = !is_slow && status.since < self.since;
             return if was_gone {
                 Balancer::Idle
             } else {

@@ -104,15 +104,15 @@ fn connections_are_waited_for_until_the_timeout() {
 }
 
 #[test]
-fn only_a_node_that_was_down_before_is_not_waited_for() {
-    assert_eq!(
-        [NodeState::Down, NodeState::Unknown].map(stops_without),
-        [1, 0]
-    );
+fn a_node_that_was_silent_before_is_waited_for_only_if_it_may_be_slow() {
+    let earlier = || Some(ack(Version(1)));
+    assert_eq!(stops_without(NodeState::Down, earlier()), 1);
+    assert_eq!(stops_without(NodeState::Unknown, earlier()), 0);
+    assert_eq!(stops_without(NodeState::Unknown, None), 1);
 }
 
 /// The number of tasks that stop at once, while another node was in this state before their drain.
-fn stops_without(away: NodeState) -> usize {
+fn stops_without(away: NodeState, last_report: Option<NodeAck>) -> usize {
     let mut world = World::new(3);
     let mut ng = spec("ng", 1);
     ng.ports = vec![ingress(80, 80)];
@@ -128,6 +128,8 @@ fn stops_without(away: NodeState) -> usize {
     world.scale(1, 0);
     world.settle();
     let mut acks = long_since();
+    acks.nodes
+        .extend(last_report.map(|ack| (node_id(other), ack)));
     for number in (1..=3).filter(|&number| number != other) {
         acks.hear(&node_id(number), ack(world.state.version()));
     }
