@@ -133,6 +133,8 @@ async fn a_copy_of_a_manager_takes_no_part() {
     for size in [1, 3] {
         let mut cluster = Cluster::of(size, 10_000).await;
         cluster.add(1).await;
+        // A copy of files that are being written is damaged.
+        cluster.agree(1).await;
         let refused = cluster.start_copy(size).await.unwrap_err();
         assert!(matches!(refused, RaftError::Duplicate { .. }), "{refused}");
         let text = refused.to_string();
