@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use crate::cluster::{Cluster, free_port, wait_until};
 
 /// When the daemon is killed, after the command has begun: in different steps of what it does.
@@ -102,20 +104,7 @@ fn a_daemon_killed_during_a_join_is_a_member_or_joins_again() {
 #[test]
 fn a_daemon_killed_while_its_node_leaves_goes_on_with_it() {
     for role in ["worker", "manager"] {
-        let cluster = Cluster::new(2);
-        cluster.init(0);
-        cluster.join(1, role);
-        let port = free_port();
-        let publish = format!("{port}:80");
-        let line = [
-            "service",
-            "create",
-            "--mode=global",
-            "-p",
-            &publish,
-            "whoami",
-        ];
-        cluster.ok(0, &line);
+        let (cluster, port) = serving_everywhere(role);
         thread::scope(|scope| {
             // Its task ends after this, and the node leaves after its task.
             for _ in 0..2 {
@@ -124,14 +113,85 @@ fn a_daemon_killed_while_its_node_leaves_goes_on_with_it() {
             thread::sleep(Duration::from_millis(500));
             run_and_kill(&cluster, 1, &["leave"], Duration::from_secs(1));
         });
-        wait_until("no process is left", || match cluster.processes(1) {
-            left if left.is_empty() => Ok(()),
-            left => Err(format!("{left:?}")),
-        });
-        let files = std::fs::read_dir(cluster.data(1)).into_iter().flatten();
-        let left: Vec<_> = files.flatten().map(|file| file.file_name()).collect();
-        assert!(!cluster.data(1).exists(), "the data directory has {left:?}");
+        nothing_is_left(&cluster);
     }
+}
+
+#[test]
+fn a_daemon_killed_while_it_stops_the_balancer_goes_on_with_it() {
+    for role in ["worker", "manager"] {
+        let (cluster, _) = serving_everywhere(role);
+        let balancer = cluster.pid(1, "lb.pid");
+        // The daemon waits for a balancer that does not answer.
+        cluster.signal(balancer, Signal::STOP);
+        thread::scope(|scope| {
+            scope.spawn(|| cluster.run(1, &["leave"]));
+            wait_until("the agent has left", || {
+                match cluster.data(1).join("agent").exists() {
+                    true => Err("its files are there".to_owned()),
+                    false => Ok(()),
+                }
+            });
+            cluster.kill(cluster.pid(1, "daemon.pid"));
+            cluster.signal(balancer, Signal::CONT);
+        });
+        nothing_is_left(&cluster);
+    }
+}
+
+#[test]
+fn a_node_that_has_stopped_everything_but_cannot_remove_its_files_leaves_at_the_next_start() {
+    for role in ["worker", "manager"] {
+        let (cluster, _) = serving_everywhere(role);
+        // The first step of the removal renames the record to this path.
+        let obstacle = cluster.data(1).join("node.json.removed");
+        std::fs::create_dir(&obstacle).unwrap();
+        cluster.refused(1, &["leave"], "node.json");
+        no_process_is_left(&cluster);
+
+        std::fs::remove_dir(obstacle).unwrap();
+        let _daemon = cluster.start_daemon(1);
+        wait_until("the keys are gone", || {
+            match cluster.data(1).join("certificates").exists() {
+                true => Err("they are there".to_owned()),
+                false => Ok(()),
+            }
+        });
+        cluster.join(1, role);
+        wait_for(
+            &cluster,
+            "host2",
+            if role == "manager" { "Reachable" } else { "" },
+        );
+    }
+}
+
+/// Two nodes that each run a task, and its published port. The second node has this role.
+fn serving_everywhere(role: &str) -> (Cluster, u16) {
+    let cluster = Cluster::new(2);
+    cluster.init(0);
+    cluster.join(1, role);
+    let port = free_port();
+    let publish = format!("-p={port}:80");
+    cluster.ok(
+        0,
+        &["service", "create", "--mode=global", &publish, "whoami"],
+    );
+    (cluster, port)
+}
+
+fn no_process_is_left(cluster: &Cluster) {
+    wait_until("no process is left", || match cluster.processes(1) {
+        left if left.is_empty() => Ok(()),
+        left => Err(format!("{left:?}")),
+    });
+}
+
+fn nothing_is_left(cluster: &Cluster) {
+    no_process_is_left(cluster);
+    let files = std::fs::read_dir(cluster.data(1)).into_iter().flatten();
+    let left: Vec<_> = files.flatten().map(|file| file.file_name()).collect();
+    assert!(!cluster.data(1).exists(), "the data directory has {left:?}");
 }
 
 #[test]
