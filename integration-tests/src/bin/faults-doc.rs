@@ -16,13 +16,14 @@ use serde_json::Value;
 use swarmlet_integration_tests::measured::{self, Figure};
 
 /// The innermost modules of the tests, in the order of the page, with their descriptions.
-const SECTIONS: [(&str, &str); 27] = [
+const SECTIONS: [(&str, &str); 28] = [
     ("leader", "The leader is killed"),
     ("daemon", "Daemons are killed or paused"),
     ("paused", "The leader is paused"),
     ("balancer", "Balancers are killed"),
     ("containers", "A container dies"),
     ("by_hand", "A user copies or pauses a container"),
+    ("mishaps", "An operator makes mistakes"),
     ("registry", "A registry fails"),
     ("grace", "A task ends while it has connections"),
     ("engine", "The engine is killed or hangs"),

@@ -18,6 +18,7 @@ mod history;
 mod hosts;
 mod limits;
 mod loss;
+mod mishaps;
 mod networks;
 mod one_way;
 mod paused;

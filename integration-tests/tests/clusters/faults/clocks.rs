@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use serde_json::Value;
 use swarmlet_integration_tests::{
     Host, alone,
     measured::{at_most, within},
@@ -18,7 +19,7 @@ use super::{
     history::replicas_agree,
     probe::{load, no_errors, nothing_restarted},
 };
-use crate::cluster::{Cluster, SOON};
+use crate::cluster::{Cluster, LATER, SOON, read};
 
 /// By how much a clock is wrong: about an hour, as where a time zone was set as the time.
 const HOUR_MS: &str = "3630000";
@@ -138,4 +139,40 @@ fn clocks_that_jump_by_an_hour_cause_no_election_and_no_restart() {
     let now = replicas_agree(&cluster).unwrap();
     at_most("elections", now - term, 0);
     nothing_restarted(&cluster, &before);
+}
+
+#[test]
+fn an_update_goes_on_under_a_new_leader_whose_clock_differs_by_10_minutes() {
+    let cluster = with_clocks("manager").unwrap();
+    cluster.serve(SERVING).unwrap();
+    let leader = cluster.leader(&cluster.hosts[0]).unwrap();
+    let [old, behind, ahead] = [0, 1, 2].map(|step| &cluster.hosts[(leader + step) % 3]);
+    fs::write(clock_of(&cluster, behind), "-600000").unwrap();
+    fs::write(clock_of(&cluster, ahead), "600000").unwrap();
+    let pace = ["--update-delay=1s", "--update-monitor=1s"];
+    let update = ["service", "update", "--detach", "--env-add=A=1", "ng"];
+    cluster.swarmlet(&[&update[..], &pace].concat()).unwrap();
+    let running = load(&cluster, 80, 2).unwrap();
+
+    cluster.kill_daemon(old).unwrap();
+    let killed = Instant::now();
+    wait_until(SOON, "another leader", || {
+        Ok((cluster.leader(ahead)? != leader).then_some(()))
+    })
+    .unwrap();
+    cluster.start_daemon(old).unwrap();
+    wait_until(LATER, "the end of the update", || {
+        let service = read(ahead, &["service", "inspect", "ng"])?;
+        let service: Value = serde_json::from_str(&service)?;
+        let status = &service[0]["UpdateStatus"];
+        ensure!(status["State"] == "completed", "{status}");
+        Ok(Some(()))
+    })
+    .unwrap();
+    within(
+        "six tasks with a delay of 1 s are updated after",
+        killed.elapsed(),
+        Duration::from_secs(45),
+    );
+    no_errors("a leader with another clock", &running.stop().unwrap(), 0);
 }

@@ -13,6 +13,9 @@ use super::{
 };
 use crate::cluster::{Cluster, check_refused};
 
+/// After this time without a leader, a node restarts tasks itself. The refused writes take most of it.
+const ALONE_AFTER: Duration = Duration::from_secs(6);
+
 /// What every write is answered.
 pub(crate) const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers \
                          are online. Make sure more than half of the managers are online.";
@@ -33,6 +36,7 @@ fn without_a_majority_writes_fail_reads_say_so_and_containers_come_back() {
     let running = load(&cluster, 80, 3).unwrap();
     cluster.kill_daemon(lost).unwrap();
     cluster.kill_daemon(returning).unwrap();
+    let quorum_lost = Instant::now();
 
     for round in 1..=3 {
         let moment = Instant::now();
@@ -56,8 +60,8 @@ fn without_a_majority_writes_fail_reads_say_so_and_containers_come_back() {
     }
     no_errors("two of three managers lost", &running.stop().unwrap(), 0);
 
-    // Nobody can decide on a successor, so a container that dies is started again in place.
-    thread::sleep(Duration::from_secs(6));
+    // No leader can decide on a successor, so a container that dies is started again in place.
+    thread::sleep(ALONE_AFTER.saturating_sub(quorum_lost.elapsed()));
     let out = watch(&cluster, left, 5).unwrap();
     let died = kill_one(left);
     within(

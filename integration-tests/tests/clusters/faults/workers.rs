@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use anyhow::ensure;
 use swarmlet_integration_tests::{
     measured::{at_most, within},
     wait_until,
@@ -67,8 +68,12 @@ fn a_worker_cut_off_from_its_manager_keeps_serving() {
     assert!(!own.is_empty());
     let running = load_at(&cluster, vec![at(worker, 80)], CLIENTS).unwrap();
     cluster.hosts.cut(manager, worker).unwrap();
-    // Its tasks are replaced elsewhere meanwhile, and run on all the same.
-    thread::sleep(Duration::from_secs(12));
+    wait_until(LATER, "replacements for the worker's tasks", || {
+        let all = cluster.names()?.len();
+        ensure!(all == 6 + own.len(), "{all} containers run");
+        Ok(Some(()))
+    })
+    .unwrap();
     let report = running.stop().unwrap();
     // Of each client one request may be on its way to the manager's host.
     no_errors(
