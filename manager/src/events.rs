@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
-use swarmlet_core::events::{Begin, Event, Page};
+use swarmlet_core::events::Begin;
 use swarmlet_core::model::{Timestamp, Version};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -105,7 +105,7 @@ impl Reader {
             self.cursor = page.cursor;
             self.progress = Progress::Continues;
             if is_news || is_first {
-                return Some(Ok(message(&page)));
+                return Some(Ok((&page).into()));
             }
             if !self.follow {
                 return None;
@@ -119,47 +119,5 @@ impl Reader {
                 return Some(Err(Status::unavailable("this manager is stopping")));
             }
         }
-    }
-}
-
-fn message(page: &Page) -> v1::ReadEventsResponse {
-    v1::ReadEventsResponse {
-        cursor: page.cursor.0,
-        missing: page.missing.map(|missing| v1::MissingEvents {
-            index: missing.index.0,
-            at_ms: missing.at.0,
-        }),
-        events: page
-            .entries
-            .iter()
-            .flat_map(|entry| entry.iter())
-            .map(event)
-            .collect(),
-    }
-}
-
-fn event(event: &Event) -> v1::Event {
-    let details = event.details.iter();
-    v1::Event {
-        index: event.index.0,
-        at_ms: event.at.0,
-        kind: event.kind.to_string(),
-        action: event.action.to_string(),
-        id: event.id.clone(),
-        name: event.name.clone(),
-        service_id: event
-            .service
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
-        node_id: event
-            .node
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
-        details: details
-            .map(|(name, value)| ((*name).to_owned(), value.clone()))
-            .collect(),
-        reason: event.reason.clone(),
     }
 }

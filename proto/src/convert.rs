@@ -12,6 +12,7 @@ mod container;
 mod edit;
 mod endpoints;
 mod engine;
+mod event;
 mod field;
 mod file;
 mod lenient;

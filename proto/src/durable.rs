@@ -41,10 +41,12 @@ pub fn replace(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(&new)?;
-    for part in parts {
-        file.write_all(part)?;
+    let written = parts.iter().try_for_each(|part| file.write_all(part));
+    if let Err(error) = written.and_then(|()| file.sync_all()) {
+        // On a full disk, the part that was written would take the last space.
+        let _ = fs::remove_file(&new);
+        return Err(error);
     }
-    file.sync_all()?;
     publish(&new, path)
 }
 

@@ -75,6 +75,16 @@ impl History {
         }
     }
 
+    /// All kept events, for [`Self::from`].
+    #[must_use]
+    pub fn all(&self) -> Page {
+        Page {
+            missing: Some(self.missing),
+            entries: self.entries.iter().cloned().collect(),
+            cursor: self.latest,
+        }
+    }
+
     /// Adds the events of the next entry.
     pub fn push(&mut self, index: Version, events: Vec<Event>) {
         self.latest = index;
@@ -151,6 +161,20 @@ impl History {
             missing,
             entries,
             cursor,
+        }
+    }
+}
+
+impl From<Page> for History {
+    fn from(all: Page) -> Self {
+        Self {
+            count: all.entries.iter().map(|entry| entry.len()).sum(),
+            entries: all.entries.into(),
+            missing: all.missing.unwrap_or(Missing {
+                index: Version(0),
+                at: Timestamp(0),
+            }),
+            latest: all.cursor,
         }
     }
 }

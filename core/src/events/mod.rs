@@ -16,6 +16,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::fmt;
 
 use crate::model::{NodeId, ServiceId, Timestamp, Version};
@@ -43,7 +44,7 @@ pub struct Event {
     /// The node that a task is on, or that has a volume's data.
     pub node: Option<NodeId>,
     /// Further properties, such as old and new values.
-    pub details: Vec<(&'static str, String)>,
+    pub details: Vec<(Cow<'static, str>, String)>,
     /// Why it happened. Empty if there is nothing to explain.
     pub reason: String,
 }

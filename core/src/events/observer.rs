@@ -158,8 +158,8 @@ fn subject(object: &Object, hosts: &Hosts<'_>) -> Subject {
 
 impl Subject {
     fn event(&self, after: &State, draft: Draft) -> Event {
-        let mut details = self.details.clone();
-        details.extend(draft.details);
+        let details = self.details.iter().cloned().chain(draft.details);
+        let details = details.map(|(name, value)| (name.into(), value)).collect();
         Event {
             index: after.version(),
             at: after.time(),

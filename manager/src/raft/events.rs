@@ -11,9 +11,14 @@ use swarmlet_core::state::State;
 pub(crate) struct Events(Arc<Mutex<History>>);
 
 impl Events {
-    /// No events yet: those before this state are not known.
-    pub(crate) fn new(state: &State) -> Self {
-        Self(Arc::new(Mutex::new(History::new(state))))
+    /// Continues from a state, with the events up to it if they are known.
+    pub(crate) fn new(state: &State, earlier: Option<Page>) -> Self {
+        let history = earlier.map_or_else(|| History::new(state), History::from);
+        Self(Arc::new(Mutex::new(history)))
+    }
+
+    pub(crate) fn all(&self) -> Page {
+        self.lock().all()
     }
 
     /// Starts again after a state that did not result from the entries of this manager.

@@ -11,7 +11,7 @@ use openraft::{
 };
 use swarmlet_core::apply;
 use swarmlet_core::command::Proposal;
-use swarmlet_core::events::Observer;
+use swarmlet_core::events::{Observer, Page};
 use swarmlet_core::model::{Cluster, Version};
 use swarmlet_core::state::State;
 use tokio::sync::watch;
@@ -45,6 +45,7 @@ pub(crate) struct Builder {
     applied: Option<LogId>,
     membership: StoredMembership,
     state: Arc<State>,
+    events: Page,
     snapshots: Arc<SnapshotStore>,
 }
 
@@ -65,7 +66,7 @@ impl Machine {
             membership: meta.map_or_else(StoredMembership::default, |meta| {
                 meta.last_membership.clone()
             }),
-            events: Events::new(&state),
+            events: Events::new(&state, snapshots.load_events(state.version())),
             state: watch::Sender::new(Arc::new(state)),
             snapshots: Arc::new(snapshots),
             log,
@@ -187,6 +188,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             applied: self.applied,
             membership: self.membership.clone(),
             state: Arc::clone(&self.state.borrow()),
+            events: self.events.all(),
             snapshots: Arc::clone(&self.snapshots),
         }
     }
@@ -248,8 +250,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Arc::clone(&self.snapshots),
             meta.clone(),
         );
+        let events = self.events.clone();
         let bytes = blocking(move || {
             let bytes = swarmlet_proto::encode_snapshot(&state);
+            // First, because callers assume that all writes are done once the snapshot exists.
+            snapshots.save_events(&events);
             snapshots
                 .save(&saved, &bytes)
                 .map_err(|error| error.to_string())?;

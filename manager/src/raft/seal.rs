@@ -35,6 +35,8 @@ pub(crate) enum Kind {
     /// The witness next to the log.
     Witness = 3,
     Snapshot = 4,
+    /// The events up to a snapshot.
+    Events = 5,
 }
 
 /// Encrypts and decrypts records.

@@ -6,13 +6,19 @@
 //!
 //! The index is not encrypted: it is part of the authenticated data and must be known before the record can be
 //! opened.
+//!
+//! The file `events` next to it has the events up to the snapshot, because a restart applies only later entries again.
+//! Events only help people, so no error of this file stops a manager.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use swarmlet_proto::durable;
+use prost::Message;
+use swarmlet_core::events::Page;
+use swarmlet_core::model::Version;
+use swarmlet_proto::{durable, v1};
 use tokio::sync::watch;
 
 use super::error::RaftError;
@@ -104,6 +110,29 @@ impl SnapshotStore {
         *last = meta.last_log_id;
         self.written.send_replace(*last);
         Ok(())
+    }
+
+    /// Saves the events up to a snapshot. This blocks.
+    pub(crate) fn save_events(&self, events: &Page) {
+        let plain = v1::ReadEventsResponse::from(events).encode_to_vec();
+        let sealed = self.sealer.seal(Kind::Events, events.cursor.0, &plain);
+        let saved = sealed
+            .map_err(io::Error::other)
+            .and_then(|sealed| durable::replace(&self.events_path(), &[&sealed]));
+        if let Err(error) = saved {
+            tracing::warn!(%error, "cannot save the events: a restart will lose the older ones");
+        }
+    }
+
+    /// The events up to a state; `None` if the file is missing, damaged, or of another state. This blocks.
+    pub(crate) fn load_events(&self, state: Version) -> Option<Page> {
+        let sealed = fs::read(self.events_path()).ok()?;
+        let plain = self.sealer.open(Kind::Events, state.0, &sealed).ok()?;
+        v1::ReadEventsResponse::decode(&plain[..]).ok()?.into_page()
+    }
+
+    fn events_path(&self) -> PathBuf {
+        self.path.with_file_name("events")
     }
 
     /// Watches the last entry in the snapshot on disk.

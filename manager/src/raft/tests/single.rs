@@ -3,10 +3,33 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use swarmlet_core::model::Version;
 
 use super::cluster::{Cluster, PATIENCE, address};
 use super::commands::{add, add_large, has, init};
 use crate::raft::{MembersError, ProposeError, Raft, RaftConfig, RaftError, state_hash};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_before_the_snapshot_survive_a_restart() {
+    let mut cluster = Cluster::of(1, 20).await;
+    for number in 1..=50 {
+        cluster.add(number).await;
+    }
+    let events = |cluster: &Cluster| cluster.raft(1).events_after(Version(0));
+    let before = events(&cluster);
+    assert!(before.missing.is_none() && before.entries.len() >= 50);
+    cluster.restart(1).await;
+    cluster.agree(50).await;
+    let after = events(&cluster);
+    assert_eq!(after.entries[..before.entries.len()], before.entries);
+    assert_eq!(after.missing, None);
+
+    cluster.kill(1).await;
+    std::fs::write(cluster.dir_of(1).join("events"), "damaged").unwrap();
+    cluster.restart(1).await;
+    cluster.agree(50).await;
+    assert!(events(&cluster).missing.is_some());
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_resumes_with_its_state() {
