@@ -4,6 +4,7 @@
 //! crash at any time. Events only say that something has changed, not what. So a lost or duplicated event costs at
 //! most one additional inspection.
 
+mod cpu_quota;
 pub mod docker;
 pub mod exec;
 mod exits;

@@ -17,8 +17,8 @@ pub const MAX_HOSTNAME: usize = 64;
 /// The shortest interval that an engine accepts for a health check; zero means the engine's default.
 const MIN_HEALTH: Duration = Duration::from_millis(1);
 
-/// The smallest CPU limit that Linux supports: 1 ms per 100 ms.
-const MIN_NANO_CPUS: u64 = 10_000_000;
+/// The smallest CPU limit that Linux supports: 1 ms per second.
+const MIN_NANO_CPUS: u64 = 1_000_000;
 
 impl ContainerSpec {
     /// Checks everything that does not depend on the node.
@@ -56,7 +56,7 @@ impl Resources {
     /// Checks a limit of a container.
     pub(super) fn validate_as_limit(&self) -> Result<(), InvalidSpec> {
         if (1..MIN_NANO_CPUS).contains(&self.nano_cpus) {
-            return invalid("the CPU limit is too small: at least 0.01".to_owned());
+            return invalid("the CPU limit is too small: at least 0.001".to_owned());
         }
         Ok(())
     }
@@ -279,8 +279,8 @@ mod tests {
     #[test]
     fn limits_can_be_kept() {
         let limit = |task: &mut TaskSpec, nano| task.resources.limits.nano_cpus = nano;
-        check(|task| limit(task, 10_000_000), Ok(()));
-        check(|task| limit(task, 9_999_999), Err("at least 0.01"));
+        check(|task| limit(task, 1_000_000), Ok(()));
+        check(|task| limit(task, 999_999), Err("at least 0.001"));
     }
 
     fn volume(source: &str, target: &str) -> Mount {

@@ -13,6 +13,7 @@ use swarmlet_core::model::{
 
 use super::observe::ports_to_text;
 use super::{files, label, mounts, network, options};
+use crate::runtime::cpu_quota::CpuQuota;
 use crate::runtime::placeholder::{expand, expand_hostname, expand_mount};
 use crate::runtime::{RuntimeError, Scope, generic};
 
@@ -95,12 +96,15 @@ fn host_config(
         .chain(files::mounts(scope, task, container))
         .collect::<Result<Vec<_>, RuntimeError>>()?;
     let own_network = task.spec.engine_network();
+    let small_cpu = CpuQuota::of(limits.nano_cpus).filter(|cpu| cpu.needs_long_period());
     Ok(HostConfig {
         network_mode: match own_network {
             Some(network) => Some(network.name().to_owned()),
             None => task.networks.first().map(network::name),
         },
-        nano_cpus: amount(limits.nano_cpus),
+        nano_cpus: amount(limits.nano_cpus).filter(|_| small_cpu.is_none()),
+        cpu_quota: small_cpu.and_then(|cpu| amount(cpu.quota_us)),
+        cpu_period: small_cpu.and_then(|cpu| amount(cpu.period_us)),
         memory: amount(limits.memory_bytes),
         pids_limit: amount(limits.pids),
         memory_reservation: amount(reservations.memory_bytes),

@@ -184,6 +184,14 @@ fn the_log_driver_is_the_engines_own_unless_one_is_named() {
 }
 
 #[test]
+fn a_limit_below_a_hundredth_is_a_quota() {
+    let body = create(|task| task.spec.resources.limits.nano_cpus = 4_000_000, &[]);
+    let host = body.host_config.unwrap();
+    let limit = (host.nano_cpus, host.cpu_quota, host.cpu_period);
+    assert_eq!(limit, (None, Some(4000), Some(1_000_000)));
+}
+
+#[test]
 fn a_limit_is_capped_at_the_machine() {
     let capped = |limit: u64, machine: u64| {
         let resources = |task: &mut Task| task.spec.resources.limits.nano_cpus = limit;

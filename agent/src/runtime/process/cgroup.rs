@@ -11,17 +11,13 @@ use std::time::Duration;
 
 use swarmlet_core::model::{Resources, TaskId};
 
+use crate::runtime::cpu_quota::CpuQuota;
+
 /// Mount point of the control groups.
 const ROOT: &str = "/sys/fs/cgroup";
 
 /// Parent of the groups of all tasks.
 const PARENT: &str = "swarmlet";
-
-/// CPU time is assigned per period of this length, the kernel's default.
-const PERIOD_US: u64 = 100_000;
-
-/// The kernel accepts no smaller quota per period.
-const LEAST_QUOTA_US: u64 = 1000;
 
 /// Number of attempts to remove a group, and the pause between them. A killed process may still be in the group for a
 /// moment.
@@ -86,7 +82,7 @@ fn unified(
         (
             "cpu",
             "cpu.max",
-            quota(limits).map(|q| format!("{q} {PERIOD_US}")),
+            CpuQuota::of(limits.nano_cpus).map(|cpu| format!("{} {}", cpu.quota_us, cpu.period_us)),
         ),
         ("memory", "memory.max", amount(limits.memory_bytes)),
         ("pids", "pids.max", amount(limits.pids)),
@@ -117,17 +113,17 @@ fn separate(
     limits: &Resources,
     made: &mut Vec<PathBuf>,
 ) -> io::Result<()> {
-    let period = || Some(PERIOD_US.to_string());
+    let cpu = CpuQuota::of(limits.nano_cpus);
     let settings = [
         (
             "cpu",
             "cpu.cfs_period_us",
-            quota(limits).and_then(|_| period()),
+            cpu.map(|cpu| cpu.period_us.to_string()),
         ),
         (
             "cpu",
             "cpu.cfs_quota_us",
-            quota(limits).map(|q| q.to_string()),
+            cpu.map(|cpu| cpu.quota_us.to_string()),
         ),
         (
             "memory",
@@ -148,12 +144,6 @@ fn separate(
     Ok(())
 }
 
-fn quota(limits: &Resources) -> Option<u64> {
-    let quota = u128::from(limits.nano_cpus) * u128::from(PERIOD_US) / 1_000_000_000;
-    let quota = u64::try_from(quota).unwrap_or(u64::MAX).max(LEAST_QUOTA_US);
-    (limits.nano_cpus != 0).then_some(quota)
-}
-
 fn amount(limit: u64) -> Option<String> {
     (limit != 0).then(|| limit.to_string())
 }
@@ -169,21 +159,6 @@ fn within(path: &Path, error: &io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn shares_of_a_period() {
-        let of = |nano_cpus| {
-            quota(&Resources {
-                nano_cpus,
-                ..Resources::default()
-            })
-        };
-        assert_eq!(of(0), None);
-        assert_eq!(of(500_000_000), Some(50_000));
-        assert_eq!(of(2_500_000_000), Some(250_000));
-        assert_eq!(of(1), Some(LEAST_QUOTA_US));
-        assert_eq!(of(u64::MAX), Some(1_844_674_407_370_955));
-    }
 
     #[test]
     fn files_of_version_2_are_written_where_they_belong() {
