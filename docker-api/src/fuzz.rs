@@ -49,17 +49,24 @@ fn value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A complete specification with a few other values.
-fn mutated() -> impl Strategy<Value = Value> {
+fn network() -> Value {
+    json!({
+        "Name": "back", "Labels": {"a": "b"}, "Internal": true, "Driver": "overlay", "EnableIPv4": true,
+        "Options": {"mtu": "1"}, "IPAM": {"Driver": "default", "Config": [{"Subnet": "10.1.0.0/24"}]},
+    })
+}
+
+/// A complete object with a few other values.
+fn mutated(complete: fn() -> Value) -> impl Strategy<Value = Value> {
     vec(
         (
-            select(pointers(&every_field())),
+            select(pointers(&complete())),
             prop_oneof![Just(Value::Null), value()],
         ),
         1..4,
     )
-    .prop_map(|changes| {
-        let mut json = every_field();
+    .prop_map(move |changes| {
+        let mut json = complete();
         for (pointer, value) in changes {
             if let Some(place) = json.pointer_mut(&pointer) {
                 *place = value;
@@ -71,7 +78,7 @@ fn mutated() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn what_is_accepted_survives_a_round_trip(json in mutated(), minor in 24..52_u32) {
+    fn what_is_accepted_survives_a_round_trip(json in mutated(every_field), minor in 24..52_u32) {
         let (complete, _) = write(None, &every_field(), 51).unwrap();
         let written = [None, Some(&complete)].into_iter().flat_map(|current| write(current, &json, minor));
         for (spec, _) in written.filter(|(spec, _)| spec.validate().is_ok()) {
@@ -80,6 +87,18 @@ proptest! {
                 prop_assert_eq!(native(&again), native(&spec));
                 prop_assert_eq!(read(&again), read(&spec));
             }
+        }
+    }
+
+    #[test]
+    fn a_network_is_read_as_it_was_given_or_refused(json in mutated(network)) {
+        match endpoints::networks::spec(&json, &mut Vec::new()) {
+            Ok(spec) => {
+                let subnet = json["IPAM"]["Config"][0]["Subnet"].as_str().filter(|text| !text.is_empty());
+                prop_assert_eq!(spec.subnet.is_some(), subnet.is_some());
+                prop_assert_eq!(spec.internal, json["Internal"] == true);
+            }
+            Err(error) => prop_assert_eq!(error.status, hyper::StatusCode::BAD_REQUEST),
         }
     }
 

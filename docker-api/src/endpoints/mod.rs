@@ -3,7 +3,7 @@
 mod events;
 mod files;
 mod logs;
-mod networks;
+pub(crate) mod networks;
 mod nodes;
 mod services;
 mod swarm;

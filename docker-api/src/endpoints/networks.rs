@@ -128,14 +128,27 @@ pub(super) async fn create(api: &Api, mut call: Call) -> Result {
     let mut control = api
         .control()
         .map_err(|error| ApiError::new(StatusCode::FORBIDDEN, error))?;
-    let json = SPEC.read(&json, &mut call.warnings)?;
+    let spec = spec(&json, &mut call.warnings)?;
+    let answer = control
+        .create_network(v1::CreateNetworkRequest {
+            spec: Some((&spec).into()),
+        })
+        .await?;
+    Ok(call.warned(created(
+        json!({"Id": answer.into_inner().id, "Warning": call.warnings.join("; ")}),
+    )?))
+}
+
+/// Reads the request for a network of the cluster.
+pub(crate) fn spec(json: &Value, warnings: &mut Vec<String>) -> Result<NetworkSpec> {
+    let json = SPEC.read(json, warnings)?;
     for option in json["Options"]
         .labels()
         .keys()
         .filter(|option| *option != "encrypted")
     {
         warn(
-            &mut call.warnings,
+            warnings,
             &format!("the option {option}"),
             "networks are always encrypted, and have no MTU",
         );
@@ -158,20 +171,12 @@ pub(super) async fn create(api: &Api, mut call: Call) -> Result {
             ));
         }
     };
-    let spec = NetworkSpec {
+    Ok(NetworkSpec {
         name: json["Name"].string(),
         labels: json["Labels"].labels(),
         internal: json["Internal"] == true,
         subnet,
-    };
-    let answer = control
-        .create_network(v1::CreateNetworkRequest {
-            spec: Some((&spec).into()),
-        })
-        .await?;
-    Ok(call.warned(created(
-        json!({"Id": answer.into_inner().id, "Warning": call.warnings.join("; ")}),
-    )?))
+    })
 }
 
 /// Docker removes a network right after its services. Here, their tasks must first finish their connections.
