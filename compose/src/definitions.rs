@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use swarmlet_core::model::{Cidr, NetworkSpec, VolumeDriver};
+use swarmlet_core::model::{Cidr, FileSpec, NetworkSpec, VolumeDriver};
 
 use crate::item::Item;
 
@@ -77,6 +77,8 @@ pub(crate) struct Definition<'a> {
     pub(crate) driver: VolumeDriver,
     /// Secrets and configs only.
     pub(crate) content: Option<Content<'a>>,
+    /// Secrets and configs only.
+    pub(crate) is_template: bool,
     is_used: Cell<bool>,
 }
 
@@ -151,6 +153,7 @@ impl<'a> Definition<'a> {
             subnet: None,
             driver: VolumeDriver::default(),
             content: None,
+            is_template: false,
             is_used: Cell::new(false),
         }
     }
@@ -248,7 +251,14 @@ impl<'a> Definition<'a> {
             "file" => Content::File(field.clone()),
             "environment" => Content::Environment(field.clone()),
             "content" => Content::Inline(field.text().unwrap_or_default()),
-            "driver" | "template_driver" => {
+            "template_driver" => {
+                self.is_template = field.text() == Some(FileSpec::TEMPLATE_DRIVER);
+                if !self.is_template {
+                    field.error("unsupported template driver: expected golang");
+                }
+                return;
+            }
+            "driver" => {
                 return field
                     .error("drivers of secrets and configs are not supported: remove the key");
             }

@@ -40,6 +40,7 @@ pub(crate) fn stored(
         name: definition.name.clone(),
         labels: definition.labels.clone(),
         content: Content(content),
+        is_template: definition.is_template,
     };
     let valid = file.validate(kind);
     valid.map_err(|error| definition.item.error(error)).ok()?;

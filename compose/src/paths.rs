@@ -182,6 +182,7 @@ impl Search<'_> {
                     name: name.clone(),
                     labels: self.project.labels(),
                     content: Content(content),
+                    is_template: false,
                 };
                 shipped.files.insert(path.to_owned(), file);
                 if shipped.bytes() > MAX_BYTES || files.len() == MAX_FILES {

@@ -6,23 +6,26 @@
 //! | the agent's directory ([`vault`]) | sealed | the same, also across restarts |
 //! | a directory in memory ([`plain_files`]) | plain | while the container runs that has them as files |
 
+mod template;
 mod vault;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use swarmlet_core::model::{ContainerSpec, Content, FileId, FileKind, FileReference, Task, TaskId};
+use swarmlet_core::model::{
+    ContainerSpec, Delivered, FileId, FileKind, FileReference, Task, TaskId,
+};
 
-use crate::runtime::RuntimeError;
 use crate::runtime::plain_files::{self, PlainFile};
+use crate::runtime::{RuntimeError, Scope};
 use crate::store::StoreError;
 
 pub(crate) use vault::Vault;
 pub use vault::share_with;
 
 /// The contents of secrets and configs.
-pub(crate) type Contents = BTreeMap<FileId, Content>;
+pub(crate) type Contents = BTreeMap<FileId, Delivered>;
 
 /// The files of this node. Without a vault they are lost with the agent, which is enough for tests.
 #[derive(Default)]
@@ -53,7 +56,12 @@ impl Files {
     }
 
     /// Takes over what a manager sends. A complete set replaces all others.
-    pub(crate) fn take(&mut self, complete: bool, new: Vec<(FileId, Content)>, unused: &[FileId]) {
+    pub(crate) fn take(
+        &mut self,
+        complete: bool,
+        new: Vec<(FileId, Delivered)>,
+        unused: &[FileId],
+    ) {
         let known = |id: &FileId| new.iter().any(|(new, _)| new == id);
         let count = self.contents.len();
         self.contents
@@ -66,25 +74,37 @@ impl Files {
     ///
     /// # Errors
     /// [`RuntimeError::Unavailable`] if one is missing. A manager sends it again, so the task waits.
-    pub(crate) fn of(&self, task: &Task) -> Result<Vec<PlainFile>, RuntimeError> {
-        let files = task.spec.containers.iter().flat_map(ContainerSpec::files);
-        let file = |(kind, file): (FileKind, &FileReference)| {
-            let content = file.id.as_ref().and_then(|id| self.contents.get(id));
-            let missing = || {
-                RuntimeError::Unavailable(format!(
-                    "{kind} {} is not on this node: waiting for a manager to send it",
-                    file.name
-                ))
-            };
+    /// [`RuntimeError::Rejected`] if a template cannot be filled in.
+    pub(crate) fn of(&self, scope: &Scope, task: &Task) -> Result<Vec<PlainFile>, RuntimeError> {
+        let (mut stored, mut are_templates) = (Vec::new(), Vec::new());
+        for (kind, file) in task.spec.containers.iter().flat_map(ContainerSpec::files) {
+            let delivered = self.delivered(kind, file)?;
+            stored.push((kind, file, &delivered.content));
+            are_templates.push(delivered.is_template);
+        }
+        let plain = |(&(kind, file, content), is_template): (&template::Stored<'_>, bool)| {
             Ok(PlainFile {
                 target: file.target.clone(),
                 uid: file.uid,
                 gid: file.gid,
                 mode: file.mode,
-                content: content.cloned().ok_or_else(missing)?,
+                content: match is_template {
+                    true => template::fill((kind, file, content), &stored, scope, task)?,
+                    false => content.clone(),
+                },
             })
         };
-        files.map(file).collect()
+        stored.iter().zip(are_templates).map(plain).collect()
+    }
+
+    fn delivered(&self, kind: FileKind, file: &FileReference) -> Result<&Delivered, RuntimeError> {
+        let found = file.id.as_ref().and_then(|id| self.contents.get(id));
+        found.ok_or_else(|| {
+            RuntimeError::Unavailable(format!(
+                "{kind} {} is not on this node: waiting for a manager to send it",
+                file.name
+            ))
+        })
     }
 
     /// Records that a task's files are about to be written to the directory in memory.

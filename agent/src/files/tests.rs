@@ -4,8 +4,16 @@ fn id(number: u128) -> FileId {
     FileId::from_random(number)
 }
 
-fn new(numbers: &[u8]) -> Vec<(FileId, Content)> {
-    let file = |&number: &u8| (id(number.into()), Content(vec![number]));
+fn new(numbers: &[u8]) -> Vec<(FileId, Delivered)> {
+    let file = |&number: &u8| {
+        (
+            id(number.into()),
+            Delivered {
+                content: swarmlet_core::model::Content(vec![number]),
+                is_template: false,
+            },
+        )
+    };
     numbers.iter().map(file).collect()
 }
 

@@ -20,7 +20,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{Content, FileId};
+use swarmlet_core::model::FileId;
 use swarmlet_proto::{durable, v1};
 use zeroize::Zeroizing;
 
@@ -238,10 +238,9 @@ fn open(key: &LessSafeKey, name: &str, sealed: &[u8]) -> Option<Zeroizing<Vec<u8
 }
 
 fn encode(contents: Contents) -> Zeroizing<Vec<u8>> {
-    let files = contents.into_iter().map(|(id, content)| v1::DeliveredFile {
-        id: id.to_string(),
-        content: Some(v1::FileContent { data: content.0 }),
-    });
+    let files = contents
+        .into_iter()
+        .map(|(id, file)| v1::DeliveredFile::new(&id, file));
     let message = v1::Assignments {
         files: files.collect(),
         ..v1::Assignments::default()
@@ -252,7 +251,7 @@ fn encode(contents: Contents) -> Zeroizing<Vec<u8>> {
 fn decode(bytes: &[u8]) -> Option<Contents> {
     let files = v1::Assignments::decode(bytes).ok()?.files.into_iter();
     files
-        .map(|file| Some((FileId::parse(&file.id).ok()?, Content(file.content?.data))))
+        .map(|file| Some((FileId::parse(&file.id).ok()?, file.into_file()?)))
         .collect()
 }
 
@@ -262,12 +261,26 @@ fn unspecified(_: ring::error::Unspecified) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use swarmlet_core::model::{Content, Delivered};
+
     use super::*;
 
     fn contents() -> Contents {
         Contents::from([
-            (FileId::from_random(1), Content(b"c4n4ry".to_vec())),
-            (FileId::from_random(2), Content(Vec::new())),
+            (
+                FileId::from_random(1),
+                Delivered {
+                    content: Content(b"c4n4ry".to_vec()),
+                    is_template: false,
+                },
+            ),
+            (
+                FileId::from_random(2),
+                Delivered {
+                    content: Content(Vec::new()),
+                    is_template: true,
+                },
+            ),
         ])
     }
 

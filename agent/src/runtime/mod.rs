@@ -11,7 +11,7 @@ mod exits;
 mod generic;
 pub mod log;
 mod open;
-mod placeholder;
+pub(crate) mod placeholder;
 pub mod plain_files;
 pub mod process;
 pub mod socket_relay;

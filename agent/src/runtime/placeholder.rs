@@ -10,7 +10,7 @@ use super::{RuntimeError, Scope};
 ///
 /// # Errors
 /// [`RuntimeError::Rejected`] for a placeholder that is unknown or not closed.
-pub(super) fn expand(text: &str, scope: &Scope, task: &Task) -> Result<String, RuntimeError> {
+pub(crate) fn expand(text: &str, scope: &Scope, task: &Task) -> Result<String, RuntimeError> {
     let parts = template(text).map_err(|error| RuntimeError::Rejected(error.to_string()))?;
     let value = |part| match part {
         Part::Text(text) => text,
@@ -60,7 +60,7 @@ pub(super) fn expand_mount(
     Ok(expanded)
 }
 
-fn value(placeholder: Placeholder, scope: &Scope, task: &Task) -> String {
+pub(crate) fn value(placeholder: Placeholder, scope: &Scope, task: &Task) -> String {
     match placeholder {
         Placeholder::ServiceId => task.service.to_string(),
         Placeholder::ServiceName => task.service_name.clone(),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use swarmlet_core::model::{Content, FileId, FileReference};
+use swarmlet_core::model::{Content, Delivered, FileId, FileReference};
 
 use super::*;
 use crate::files::Vault;
@@ -41,7 +41,13 @@ async fn deliver(setup: &Setup, tasks: Vec<Task>) {
     let assignments = Assignments {
         complete: true,
         update: tasks,
-        files: vec![(FileId::from_random(7), Content(b"value".to_vec()))],
+        files: vec![(
+            FileId::from_random(7),
+            Delivered {
+                content: Content(b"value".to_vec()),
+                is_template: false,
+            },
+        )],
         ..Assignments::default()
     };
     setup.handle.assign(assignments).await;
@@ -62,6 +68,56 @@ async fn a_secret_is_plain_while_its_container_runs() {
     deliver(&setup, vec![with_secret(1, TaskState::Shutdown)]).await;
     setup.reaches(1, TaskState::Shutdown).await;
     setup.until("removed", |_| !path.exists()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_template_is_filled_in_for_each_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut setup = start(&FakeRuntime::new(), dir.path());
+    let with_template = |number, id| {
+        let mut task = with_secret(number, TaskState::Running);
+        task.spec.containers[0].env = vec!["AB=no".to_owned(), "A=slot{{.Task.Slot}}".to_owned()];
+        task.spec.containers[0].configs = vec![FileReference {
+            id: Some(FileId::from_random(id)),
+            ..FileReference::new("/conf")
+        }];
+        task
+    };
+    let file = |id, text: &str, is_template| {
+        let content = Content(text.into());
+        (
+            FileId::from_random(id),
+            Delivered {
+                content,
+                is_template,
+            },
+        )
+    };
+    let assignments = Assignments {
+        complete: true,
+        update: vec![with_template(1, 8), with_template(2, 9)],
+        files: vec![
+            file(7, "{{value}}", false),
+            file(
+                8,
+                r#"{{.Task.ID}} {{env "A"}} {{env "B"}}{{secret "key"}}"#,
+                true,
+            ),
+            file(9, r#"{{config "key"}}"#, true),
+        ],
+        ..Assignments::default()
+    };
+    let Task { id, slot, .. } = assignments.update[0].clone();
+    setup.handle.assign(assignments).await;
+    setup.reaches(1, TaskState::Running).await;
+    let path = dir
+        .path()
+        .join("tasks/files")
+        .join(id.as_str())
+        .join("conf");
+    let filled = std::fs::read_to_string(path).unwrap();
+    assert_eq!(filled, format!("{id} slot{slot} {{{{value}}}}"));
+    setup.reaches(2, TaskState::Rejected).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use swarmlet_core::model::{Content, FileId, Task, TaskId};
+use swarmlet_core::model::{Delivered, FileId, Task, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::local_endpoints::LocalEndpoints;
@@ -19,7 +19,7 @@ pub(crate) struct Assignments {
     pub(crate) unreadable: Vec<(TaskId, String)>,
     pub(crate) remove: Vec<TaskId>,
     /// Secrets and configs that the tasks need.
-    pub(crate) files: Vec<(FileId, Content)>,
+    pub(crate) files: Vec<(FileId, Delivered)>,
     /// Secrets and configs that no task needs any more.
     pub(crate) remove_files: Vec<FileId>,
 }

@@ -139,7 +139,7 @@ impl Worker {
             Step::Prepare => entry.advance(TaskState::Preparing, "preparing", None, now()),
             Step::Start => {
                 let Some(task) = &entry.task else { return };
-                match self.files.of(task) {
+                match self.files.of(&self.scope, task) {
                     Ok(found) => files = found,
                     Err(error) => {
                         entry.failed(step, &error, moment, now());

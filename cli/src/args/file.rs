@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use swarmlet_core::model::FileSpec;
 
 use super::{Filter, InspectFlags, ListFlags};
 use crate::values::key_value;
@@ -43,6 +44,9 @@ pub(crate) struct FileCreateArgs {
     /// Label
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) label: Vec<(String, String)>,
+    /// Fill in placeholders for each task, such as {{.Task.Slot}}, {{env "NAME"}} and {{secret "TARGET"}}
+    #[arg(long, value_name = "DRIVER", value_parser = [FileSpec::TEMPLATE_DRIVER])]
+    pub(crate) template_driver: Option<String>,
     /// Name
     #[arg(value_name = "NAME")]
     pub(crate) name: String,

@@ -47,6 +47,7 @@ pub(crate) async fn config(command: ConfigCommand, client: &Client) -> Result<()
 async fn create(kind: FileKind, args: FileCreateArgs, client: &Client) -> Result<()> {
     let spec = FileSpec {
         content: Content(content(kind, args.file.as_deref())?),
+        is_template: args.template_driver.is_some(),
         name: args.name,
         labels: args.label.into_iter().collect(),
     };

@@ -143,6 +143,7 @@ mod tests {
                 name: "key".to_owned(),
                 labels: [("a".to_owned(), "b".to_owned())].into(),
                 content: Content(b"level=info\n".to_vec()),
+                is_template: false,
             },
         }
     }

@@ -25,7 +25,7 @@ pub(super) fn create(
     }
     let current = match current {
         Some(current) if current.spec == *spec => return Ok(Vec::new()),
-        Some(current) if current.spec.content == spec.content => {
+        Some(current) if current.spec.has_content_of(spec) => {
             let id = current.id.clone();
             return Ok(edit(state, change, &id, |file| {
                 file.spec.labels.clone_from(&spec.labels);

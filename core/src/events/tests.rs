@@ -382,6 +382,7 @@ fn networks_files_and_volumes() {
             name: "key".to_owned(),
             labels: [("l".to_owned(), label.to_owned())].into(),
             content: Content(content.as_bytes().to_vec()),
+            is_template: false,
         },
         replace: true,
     };

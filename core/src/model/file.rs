@@ -6,6 +6,7 @@ use std::fmt;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
+use super::file_template::file_template;
 use super::id::FileId;
 use super::invalid::{InvalidSpec, invalid};
 use super::time::{Timestamp, Version};
@@ -92,6 +93,22 @@ pub struct FileSpec {
     /// The content.
     #[serde(skip)]
     pub content: Content,
+    /// Whether the content is a [template](super::file_template()).
+    #[serde(
+        rename = "Templating",
+        skip_serializing_if = "std::ops::Not::not",
+        serialize_with = "templating"
+    )]
+    pub is_template: bool,
+}
+
+/// What a node gets of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Delivered {
+    /// The content as it is stored.
+    pub content: Content,
+    /// Whether the node fills it in for each task.
+    pub is_template: bool,
 }
 
 /// The content of a secret or a config. It is never printed.
@@ -147,6 +164,15 @@ impl FileReference {
 }
 
 impl FileSpec {
+    /// Docker's name for the syntax of templates.
+    pub const TEMPLATE_DRIVER: &str = "golang";
+
+    /// Whether containers get the same file from both.
+    #[must_use]
+    pub fn has_content_of(&self, other: &Self) -> bool {
+        (&self.content, self.is_template) == (&other.content, other.is_template)
+    }
+
     /// Checks everything that does not depend on the rest of the cluster.
     ///
     /// # Errors
@@ -171,6 +197,11 @@ impl FileSpec {
         if size == 0 && kind == FileKind::Secret {
             return invalid(format!("secret {} is empty", self.name));
         }
+        if self.is_template
+            && let Err(error) = file_template(&self.content.0)
+        {
+            return invalid(format!("{kind} {}: {error}", self.name));
+        }
         Ok(())
     }
 }
@@ -183,6 +214,11 @@ pub(super) fn is_name(name: &str) -> bool {
         && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
         && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
         && bytes.iter().all(is_inner)
+}
+
+/// Serialises a template's driver as Docker's API does.
+fn templating<S: Serializer>(_: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("Name", FileSpec::TEMPLATE_DRIVER)])
 }
 
 /// Serialises secrets as Docker's API does: `[{"File":{…},"SecretID":"…","SecretName":"key"}]`.

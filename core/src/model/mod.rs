@@ -15,6 +15,7 @@ mod dependency;
 mod engine;
 mod engine_network;
 mod file;
+mod file_template;
 mod id;
 mod image;
 mod invalid;
@@ -63,7 +64,8 @@ pub use engine::{
 };
 pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
-pub use file::{Content, FileKind, FileReference, FileSpec, StoredFile};
+pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
+pub use file_template::{FilePart, InvalidFileTemplate, file_template};
 pub use id::{ClusterId, FileId, InvalidId, NetworkId, NodeId, ServiceId, TaskId};
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;

@@ -89,23 +89,8 @@ pub fn template(text: &str) -> Result<Vec<Part<'_>>, InvalidTemplate> {
         if !before.is_empty() {
             parts.push(Part::Text(Cow::Borrowed(before)));
         }
-        let open = || InvalidTemplate::Open(text.to_owned());
-        let inner = inner.trim_start();
-        if inner.starts_with(['"', '`']) {
-            let (literal, after) = quoted(inner).ok_or_else(open)?;
-            let after = after.trim_start().strip_prefix("}}").ok_or_else(open)?;
-            parts.push(Part::Text(literal));
-            rest = after;
-            continue;
-        }
-        let (name, after) = inner.split_once("}}").ok_or_else(open)?;
-        let name = name.trim_end();
-        let known = Placeholder::NAMES.iter().find(|(known, _)| *known == name);
-        let (_, placeholder) = known.ok_or_else(|| InvalidTemplate::Unknown {
-            name: name.to_owned(),
-            text: text.to_owned(),
-        })?;
-        parts.push(Part::Placeholder(*placeholder));
+        let (part, after) = action(inner, text)?;
+        parts.push(part);
         rest = after;
     }
     if !rest.is_empty() {
@@ -114,9 +99,31 @@ pub fn template(text: &str) -> Result<Vec<Part<'_>>, InvalidTemplate> {
     Ok(parts)
 }
 
+/// Parses what follows opening braces, and returns it with the text after the closing ones. Errors quote `text`.
+pub(super) fn action<'a>(
+    inner: &'a str,
+    text: &str,
+) -> Result<(Part<'a>, &'a str), InvalidTemplate> {
+    let open = || InvalidTemplate::Open(text.to_owned());
+    let inner = inner.trim_start();
+    if inner.starts_with(['"', '`']) {
+        let (literal, after) = quoted(inner).ok_or_else(open)?;
+        let after = after.trim_start().strip_prefix("}}").ok_or_else(open)?;
+        return Ok((Part::Text(literal), after));
+    }
+    let (name, after) = inner.split_once("}}").ok_or_else(open)?;
+    let name = name.trim_end();
+    let known = Placeholder::NAMES.iter().find(|(known, _)| *known == name);
+    let (_, placeholder) = known.ok_or_else(|| InvalidTemplate::Unknown {
+        name: name.to_owned(),
+        text: text.to_owned(),
+    })?;
+    Ok((Part::Placeholder(*placeholder), after))
+}
+
 /// Parses a string constant at the start of a text, and returns it with the rest of the text. In double quotes, a
 /// backslash escapes the next character. Backquotes have no escapes.
-fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
+pub(super) fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         let (literal, after) = raw.split_once('`')?;
         return Some((Cow::Borrowed(literal), after));

@@ -10,7 +10,7 @@ use swarmlet_proto::v1;
 use crate::api::{Api, read};
 use crate::call::{Call, created, ok};
 use crate::error::{ApiError, Result};
-use crate::json::Field::{Filled, Given, Refused};
+use crate::json::Field::{Filled, Given, Ignored, Refused};
 use crate::json::Shape::{self, Any, Labels, Object, Text};
 use crate::json::{Checked, sparse};
 
@@ -20,7 +20,12 @@ const SPEC: Shape = Object(&[
     // An error about its type would quote it.
     ("Data", Given(Any)),
     ("Driver", Refused("send the content itself")),
-    ("Templating", Refused("fill in the template first")),
+    ("Templating", Given(TEMPLATING)),
+]);
+
+const TEMPLATING: Shape = Object(&[
+    ("Name", Filled(Text)),
+    ("Options", Ignored("templates have no options")),
 ]);
 
 pub(super) async fn list(api: &Api, call: Call, kind: FileKind) -> Result {
@@ -111,6 +116,14 @@ async fn spec(call: &mut Call) -> Result<v1::FileSpec> {
         name: json["Name"].string(),
         labels: json["Labels"].labels(),
         content,
+        is_template: match json["Templating"]["Name"].text() {
+            "" => false,
+            FileSpec::TEMPLATE_DRIVER => true,
+            other => {
+                let text = format!("unsupported template driver {other:.80}: expected golang");
+                return Err(ApiError::invalid(text));
+            }
+        },
     })
         .into())
 }
@@ -122,11 +135,16 @@ fn number(kind: FileKind) -> i32 {
 fn shown(file: &StoredFile) -> Value {
     let data =
         (file.kind == FileKind::Config).then(|| BASE64_STANDARD.encode(&file.spec.content.0));
+    let templating = file
+        .spec
+        .is_template
+        .then(|| json!({"Name": FileSpec::TEMPLATE_DRIVER}));
+    let spec = json!({"Name": file.spec.name, "Labels": file.spec.labels, "Data": data, "Templating": templating});
     json!({
         "ID": file.id,
         "Version": {"Index": file.version},
         "CreatedAt": file.created_at,
         "UpdatedAt": file.created_at,
-        "Spec": sparse(json!({"Name": file.spec.name, "Labels": file.spec.labels, "Data": data})),
+        "Spec": sparse(spec),
     })
 }

@@ -24,7 +24,7 @@ impl ControlService {
         let state = self.current().await?;
         // Nothing is written for an equal content, because a stack has many files, and most deployments change none.
         let current = state.file_named(kind, &spec.name);
-        let same = current.filter(|file| file.spec.content == spec.content);
+        let same = current.filter(|file| file.spec.has_content_of(&spec));
         let changed = same.is_none_or(|file| file.spec != spec);
         if request.dry_run || (request.replace && !changed) {
             return Ok(v1::CreateFileResponse {
@@ -59,8 +59,11 @@ pub(super) fn labelling(state: &State, request: v1::UpdateFileRequest) -> Result
         name,
         labels,
         content,
+        is_template,
     } = required(request.spec, "spec")?.try_into()?;
-    if name != file.spec.name || !(content.0.is_empty() || content == file.spec.content) {
+    if (&name, is_template) != (&file.spec.name, file.spec.is_template)
+        || !(content.0.is_empty() || content == file.spec.content)
+    {
         // Docker's text.
         return Err(Status::invalid_argument(
             "only updates to Labels are allowed",
@@ -101,6 +104,7 @@ pub(super) fn shown(file: &StoredFile) -> v1::StoredFile {
             name: file.spec.name.clone(),
             labels: file.spec.labels.clone(),
             content: Content::default(),
+            is_template: file.spec.is_template,
         },
         ..*file
     };

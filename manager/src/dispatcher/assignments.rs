@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    ContainerSpec, Draining, FileId, NodeId, RestartHistory, Task, TaskId, TaskState,
+    ContainerSpec, Delivered, Draining, FileId, NodeId, RestartHistory, Task, TaskId, TaskState,
 };
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::pack_tasks;
@@ -138,11 +138,12 @@ fn delivered<'a>(
 ) -> Vec<v1::DeliveredFile> {
     let files = files.into_iter().filter_map(|id| state.file(id));
     files
-        .map(|file| v1::DeliveredFile {
-            id: file.id.to_string(),
-            content: Some(v1::FileContent {
-                data: file.spec.content.0.clone(),
-            }),
+        .map(|file| {
+            let delivered = Delivered {
+                content: file.spec.content.clone(),
+                is_template: file.spec.is_template,
+            };
+            v1::DeliveredFile::new(&file.id, delivered)
         })
         .collect()
 }

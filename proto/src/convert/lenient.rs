@@ -8,7 +8,7 @@ use swarmlet_core::endpoints::{
     Endpoint, EndpointState, Https, Listener, NetworkTable, NetworkTaskState, Table,
 };
 use swarmlet_core::model::{
-    Availability, ContainerStatus, Content, FileId, LbPolicy, NodeDescription, NodeId, NodeSpec,
+    Availability, ContainerStatus, Delivered, FileId, LbPolicy, NodeDescription, NodeId, NodeSpec,
     Role, Task, TaskId, TaskStatus, Version,
 };
 
@@ -47,7 +47,7 @@ pub struct ReadAssignments {
     /// Tasks to stop and remove.
     pub remove: Vec<TaskId>,
     /// Secrets and configs that the tasks need.
-    pub files: Vec<(FileId, Content)>,
+    pub files: Vec<(FileId, Delivered)>,
     /// Secrets and configs that no task needs any more.
     pub remove_files: Vec<FileId>,
 }
@@ -151,7 +151,7 @@ impl LenientReader {
             complete: message.complete,
             remove: remove.filter_map(|id| self.task_id(id)).collect(),
             files: files
-                .filter_map(|file| Some((file_id(&file.id)?, Content(file.content?.data))))
+                .filter_map(|file| Some((file_id(&file.id)?, file.into_file()?)))
                 .collect(),
             remove_files: message
                 .remove_files

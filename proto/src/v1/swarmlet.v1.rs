@@ -2674,6 +2674,9 @@ pub struct FileSpec {
     >,
     #[prost(message, optional, tag = "3")]
     pub content: ::core::option::Option<FileContent>,
+    /// Whether each task gets the content with its own values.
+    #[prost(bool, tag = "4")]
+    pub is_template: bool,
 }
 /// A separate message, so that debug output can omit it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4114,6 +4117,8 @@ pub struct DeliveredFile {
     pub id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub content: ::core::option::Option<FileContent>,
+    #[prost(bool, tag = "3")]
+    pub is_template: bool,
 }
 /// All managers, so that an agent can connect to another one.
 #[derive(Clone, PartialEq, ::prost::Message)]

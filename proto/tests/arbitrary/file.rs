@@ -12,10 +12,13 @@ fn kind() -> impl Strategy<Value = FileKind> {
 
 fn spec() -> impl Strategy<Value = FileSpec> {
     let content = vec(any::<u8>(), 0..9).prop_map(Content);
-    (text(), labels(), content).prop_map(|(name, labels, content)| FileSpec {
-        name,
-        labels,
-        content,
+    (text(), labels(), content, any::<bool>()).prop_map(|(name, labels, content, is_template)| {
+        FileSpec {
+            is_template,
+            name,
+            labels,
+            content,
+        }
     })
 }
 
