@@ -140,6 +140,7 @@ mod tests {
             address: None,
             ejected: false,
             listening: Vec::new(),
+            unbound: Vec::new(),
         };
         let seconds = |groups| {
             let files = BTreeMap::from([

@@ -23,16 +23,8 @@ const KEYS: [&str; 8] = [
     "x-tls",
 ];
 
-/// A port of the file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Port {
-    /// Whether the file says where to publish it: everywhere, or on the task's host.
-    has_mode: bool,
-    spec: PortSpec,
-}
-
 pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
-    let mut ports: Vec<(Port, Item<'_>)> = Vec::new();
+    let mut ports: Vec<PortSpec> = Vec::new();
     for item in field.items() {
         let found = if item.is_map() {
             long(&item, draft.project)
@@ -41,20 +33,13 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
         };
         for port in found.unwrap_or_default() {
             // A later file may give the same port again, for example with another mode.
-            match ports.iter_mut().find(|(known, _)| is_same(known, &port)) {
-                Some(known) => *known = (port, item.clone()),
-                None => ports.push((port, item.clone())),
+            match ports.iter_mut().find(|known| is_same(known, &port)) {
+                Some(known) => *known = port,
+                None => ports.push(port),
             }
         }
     }
-    for (mut port, item) in ports {
-        if port.spec.protocol == Protocol::Udp && !port.has_mode {
-            // The ingress mesh has no UDP. Compose means the host of the container, too.
-            port.spec.mode = PortMode::Host;
-            item.warn("UDP clients reach this port only on the node that runs the task: write mode: host to confirm");
-        }
-        draft.spec.ports.push(port.spec);
-    }
+    draft.spec.ports.extend(ports);
 }
 
 /// Removes ports that cannot be mapped, because the container uses the host's network or none. In the host's network,
@@ -79,52 +64,36 @@ pub(crate) fn without_mapping(service: &Item<'_>, spec: &mut ServiceSpec) {
     }
 }
 
-fn is_same(one: &Port, other: &Port) -> bool {
-    let key = |port: &Port| {
-        (
-            port.spec.address,
-            port.spec.target,
-            port.spec.published,
-            port.spec.protocol,
-        )
-    };
+fn is_same(one: &PortSpec, other: &PortSpec) -> bool {
+    let key = |port: &PortSpec| (port.address, port.target, port.published, port.protocol);
     key(one) == key(other)
 }
 
-fn short(text: &str) -> Result<Vec<Port>, String> {
+fn short(text: &str) -> Result<Vec<PortSpec>, String> {
     let (ports, protocol_name) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol(protocol_name)?;
     let (rest, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (host, published) = rest.rsplit_once(':').unwrap_or(("", rest));
     // Without a published port, the text before the last colon may still be an address.
     let address = address(host)?;
-    ranges(published, target, |published, target| Port {
-        has_mode: false,
-        spec: PortSpec {
-            protocol,
-            address,
-            ..port(published, target)
-        },
+    ranges(published, target, |published, target| PortSpec {
+        protocol,
+        address,
+        ..port(published, target)
     })
 }
 
-fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<Port>> {
+fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
     let (mut target, mut published) = ("", "");
-    let mut template = Port {
-        has_mode: false,
-        spec: port(0, 0),
-    };
+    let mut template = port(0, 0);
     for field in item.entries() {
         match field.name {
             "target" => target = field.text()?,
             "published" => published = field.text().unwrap_or_default(),
-            "protocol" => template.spec.protocol = field.parsed(protocol)?,
-            "mode" => {
-                template.spec.mode = field.parsed(mode)?;
-                template.has_mode = true;
-            }
-            "host_ip" => template.spec.address = field.parsed(address)?,
-            "x-tls" => template.spec.tls = Some(tls(&field, project)?),
+            "protocol" => template.protocol = field.parsed(protocol)?,
+            "mode" => template.mode = field.parsed(mode)?,
+            "host_ip" => template.address = field.parsed(address)?,
+            "x-tls" => template.tls = Some(tls(&field, project)?),
             "name" | "app_protocol" => field.ignore("descriptions of ports have no effect"),
             _ => field.unknown(&KEYS),
         }
@@ -133,13 +102,10 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<Port>> {
         item.error("the port has no target: add target: PORT, the port in the container");
         return None;
     }
-    let ports = ranges(published, target, |published, target| Port {
-        has_mode: template.has_mode,
-        spec: PortSpec {
-            published,
-            target,
-            ..template.spec.clone()
-        },
+    let ports = ranges(published, target, |published, target| PortSpec {
+        published,
+        target,
+        ..template.clone()
     });
     ports.map_err(|error| item.error(error)).ok()
 }
@@ -188,8 +154,8 @@ fn port(published: u16, target: u16) -> PortSpec {
 fn ranges(
     published: &str,
     target: &str,
-    port: impl Fn(u16, u16) -> Port,
-) -> Result<Vec<Port>, String> {
+    port: impl Fn(u16, u16) -> PortSpec,
+) -> Result<Vec<PortSpec>, String> {
     let (first, last) = range(target)?;
     if last - first >= MAX_RANGE {
         return Err(format!(

@@ -182,7 +182,7 @@ fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
     })?;
     let container = task.status.container.as_ref();
     // On other nodes, the engine's port proxy would accept connections and reset them.
-    let is_open = port.protocol != Protocol::Tcp || task.listens_on(port.target);
+    let is_open = task.has_opened(port.protocol, port.target);
     Some(Endpoint {
         task: task.id.clone(),
         node: node.id.clone(),

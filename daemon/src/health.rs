@@ -1,6 +1,7 @@
 //! Decides whether an external load balancer should send clients to this node.
 
 use swarmlet_core::model::Availability;
+use swarmlet_lb::table::Protocol;
 
 use crate::balancer::Condition;
 use crate::view::{Phase, Views};
@@ -53,9 +54,11 @@ fn judge(
     }
     match condition {
         Condition::Down => reasons.push("the balancer is down".to_owned()),
+        // A UDP port that is taken is usually taken on all nodes, such as 53 on Ubuntu. It must not end their TCP traffic.
         Condition::Up(errors) => reasons.extend(
             errors
                 .iter()
+                .filter(|error| error.listen.protocol == Protocol::Tcp)
                 .map(|error| format!("port {} is not served: {}", error.listen, error.reason)),
         ),
     }
@@ -69,6 +72,7 @@ fn judge(
 #[cfg(test)]
 mod tests {
     use swarmlet_lb::status::PortError;
+    use swarmlet_lb::table::ListenAddress;
 
     use super::*;
 
@@ -78,6 +82,14 @@ mod tests {
         assert_eq!(judge(None, &up, None), Ok(()));
         assert_eq!(judge(Some(Availability::Active), &up, None), Ok(()));
         assert_eq!(judge(Some(Availability::Pause), &up, None), Ok(()));
+        let udp = Condition::Up(vec![PortError {
+            listen: ListenAddress {
+                protocol: Protocol::Udp,
+                ..53.into()
+            },
+            reason: "address in use".to_owned(),
+        }]);
+        assert_eq!(judge(None, &udp, None), Ok(()));
         let port = Condition::Up(vec![PortError {
             listen: 80.into(),
             reason: "address in use".to_owned(),

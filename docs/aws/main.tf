@@ -73,6 +73,12 @@ resource "aws_security_group" "hosts" {
       self      = true
     }
   }
+  ingress {
+    protocol  = "udp"
+    from_port = 20000
+    to_port   = 29999
+    self      = true
+  }
   dynamic "ingress" {
     for_each = [80, 2378]
     content {

@@ -32,7 +32,8 @@ use crate::{
     settings::Settings,
     shared::Shared,
     status::{Ack, PortError, ProgramFile, RemovedEndpoint, Status, Summary},
-    table::{ListenAddress, Table, TableError},
+    table::{ListenAddress, Protocol, Table, TableError},
+    udp::Udp,
 };
 
 /// Maximum number of queued commands. Each sender waits for its answer, so the
@@ -48,8 +49,8 @@ pub(crate) enum ApplyError {
     Invalid { version: u64, error: TableError },
 }
 
-/// Listening sockets of an earlier balancer, by listening address.
-pub(crate) type Inherited = BTreeMap<SocketAddr, OwnedFd>;
+/// Listening sockets of an earlier balancer, by protocol and address.
+pub(crate) type Inherited = BTreeMap<(Protocol, SocketAddr), OwnedFd>;
 
 /// A listening socket of this balancer.
 #[derive(Debug)]
@@ -155,6 +156,7 @@ pub(crate) fn spawn(
     let (sender, receiver) = mpsc::channel(QUEUE);
     let balancer = Balancer {
         https: Arc::new(Https::new(Arc::clone(&shared), workers.count())),
+        udp: Arc::new(Udp::new(Arc::clone(&shared))),
         shared,
         workers,
         chooser,
@@ -179,6 +181,7 @@ struct Balancer {
     shared: Arc<Shared>,
     workers: Arc<Workers>,
     https: Arc<Https>,
+    udp: Arc<Udp>,
     /// Connections of an extension count at their endpoints, too.
     chooser: Chooser,
     ingress: Vec<IpAddr>,
@@ -301,7 +304,7 @@ impl Balancer {
 
     fn update(&mut self, table: &Table) {
         self.https.set_certificates(table);
-        let new = |listen: &ListenAddress| Published::new(*listen, Arc::clone(&self.shared));
+        let new = |listen: &ListenAddress| Published::new(*listen, &self.shared, &self.udp);
         let mut by_address: HashMap<_, Vec<_>> = HashMap::new();
         for listener in &table.listeners {
             by_address
@@ -370,9 +373,10 @@ impl Balancer {
     /// choice that was made before the present table.
     async fn publish(&self) {
         let published = self.published.values();
-        self.workers
-            .publish(published.flat_map(Published::listening).collect())
-            .await;
+        let (tcp, udp) = published
+            .flat_map(Published::listening)
+            .partition(|one| one.gate.port.listen().protocol == Protocol::Tcp);
+        tokio::join!(self.workers.publish(tcp), self.udp.publish(udp));
     }
 
     /// Reports which ports are not bound, if that has changed.
@@ -402,6 +406,7 @@ impl Balancer {
             published.stop_listening();
         }
         self.inherited.clear();
+        self.udp.part().await;
         self.publish().await;
         self.https.part();
         self.shared.events.publish(Event::ShuttingDown);

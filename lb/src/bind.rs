@@ -8,9 +8,13 @@
 use std::{io, net::SocketAddr, os::fd::OwnedFd};
 
 use rustix::net::SocketType;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Socket, Type};
 
-use crate::socket::{reset_when_closed, set_lasting_options};
+use crate::{
+    socket::{reset_when_closed, set_lasting_options},
+    table::Protocol,
+    udp,
+};
 
 /// Maximum number of connections that wait to be accepted. The kernel lowers it
 /// to `net.core.somaxconn`, 4096 by default since Linux 5.4.
@@ -22,8 +26,12 @@ const BACKLOG: i32 = 4096;
 /// # Errors
 ///
 /// The errors of creating, binding or listening.
-pub(crate) fn listen(address: SocketAddr) -> io::Result<Option<OwnedFd>> {
-    match try_listen(address) {
+pub(crate) fn listen(protocol: Protocol, address: SocketAddr) -> io::Result<Option<OwnedFd>> {
+    let bound = match protocol {
+        Protocol::Tcp => try_listen(address),
+        Protocol::Udp => udp::socket::bind(address),
+    };
+    match bound {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if is_missing_ipv6(address, &error) => Ok(None),
         Err(error) => Err(error),
@@ -31,11 +39,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<Option<OwnedFd>> {
 }
 
 fn try_listen(address: SocketAddr) -> io::Result<OwnedFd> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
         // Without this option [::] would also claim IPv4 and conflict with
         // 0.0.0.0.
@@ -57,17 +61,34 @@ fn try_listen(address: SocketAddr) -> io::Result<OwnedFd> {
 /// # Errors
 ///
 /// The socket does not listen on this address, or a system call failed.
-pub(crate) fn take_over(address: SocketAddr, socket: OwnedFd) -> io::Result<OwnedFd> {
-    let local = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?;
-    let is_stream = rustix::net::sockopt::socket_type(&socket)? == SocketType::STREAM;
-    if local != address || !is_stream || !rustix::net::sockopt::socket_acceptconn(&socket)? {
+pub(crate) fn take_over(address: SocketAddr, socket: &OwnedFd) -> io::Result<Protocol> {
+    let local = SocketAddr::try_from(rustix::net::getsockname(socket)?)?;
+    let protocol = protocol_of(socket)?;
+    let listens = match protocol {
+        Protocol::Tcp => rustix::net::sockopt::socket_acceptconn(socket)?,
+        Protocol::Udp => rustix::net::getpeername(socket).is_err(),
+    };
+    if local != address || !listens {
         return Err(io::ErrorKind::InvalidInput.into());
     }
     // A balancer of another version may have set other options.
-    rustix::io::ioctl_fionbio(&socket, true)?;
-    set_lasting_options(&socket)?;
-    reset_when_closed(&socket)?;
-    Ok(socket)
+    rustix::io::ioctl_fionbio(socket, true)?;
+    match protocol {
+        Protocol::Tcp => set_lasting_options(socket).and(reset_when_closed(socket))?,
+        Protocol::Udp => udp::socket::report_local_address(socket, address)?,
+    }
+    Ok(protocol)
+}
+
+/// # Errors
+///
+/// The descriptor is not a socket for TCP or UDP.
+pub(crate) fn protocol_of(socket: &OwnedFd) -> io::Result<Protocol> {
+    match rustix::net::sockopt::socket_type(socket)? {
+        SocketType::STREAM => Ok(Protocol::Tcp),
+        SocketType::DGRAM => Ok(Protocol::Udp),
+        _ => Err(io::ErrorKind::InvalidInput.into()),
+    }
 }
 
 fn is_missing_ipv6(address: SocketAddr, error: &io::Error) -> bool {
@@ -92,7 +113,7 @@ mod tests {
     use super::*;
 
     fn listener(address: &str) -> TcpListener {
-        let fd = listen(address.parse().unwrap()).unwrap();
+        let fd = listen(Protocol::Tcp, address.parse().unwrap()).unwrap();
         let listener = TcpListener::from(fd.expect("there is IPv4"));
         listener.set_nonblocking(false).unwrap();
         listener
@@ -120,30 +141,37 @@ mod tests {
         let v4 = listener("0.0.0.0:0");
         let port = v4.local_addr().unwrap().port();
         // Returns `None` on a machine without IPv6, but never an error.
-        listen(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))).unwrap();
+        listen(
+            Protocol::Tcp,
+            SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
+        )
+        .unwrap();
     }
 
     #[test]
     fn only_what_listens_there_is_taken_over() {
-        let fd = listen("127.0.0.1:0".parse().unwrap()).unwrap().unwrap();
+        let fd = listen(Protocol::Tcp, "127.0.0.1:0".parse().unwrap())
+            .unwrap()
+            .unwrap();
         let address = TcpListener::from(fd.try_clone().unwrap())
             .local_addr()
             .unwrap();
         let other = SocketAddr::new(address.ip(), address.port() ^ 1);
-        take_over(other, fd.try_clone().unwrap()).unwrap_err();
+        take_over(other, &fd).unwrap_err();
         let client = TcpStream::connect(address).unwrap();
-        take_over(client.local_addr().unwrap(), client.into()).unwrap_err();
+        take_over(client.local_addr().unwrap(), &client.into()).unwrap_err();
         let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        take_over(udp.local_addr().unwrap(), udp.into()).unwrap_err();
+        udp.connect(address).unwrap();
+        take_over(udp.local_addr().unwrap(), &udp.into()).unwrap_err();
         // Includes the client that waits in the socket's queue.
-        let taken = TcpListener::from(take_over(address, fd).unwrap());
-        taken.accept().unwrap();
+        assert_eq!(take_over(address, &fd).unwrap(), Protocol::Tcp);
+        TcpListener::from(fd).accept().unwrap();
     }
 
     #[test]
     fn a_taken_port_is_an_error() {
         let first = listener("127.0.0.1:0");
-        let error = listen(first.local_addr().unwrap()).unwrap_err();
+        let error = listen(Protocol::Tcp, first.local_addr().unwrap()).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
     }
 }

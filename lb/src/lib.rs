@@ -1,4 +1,4 @@
-//! The data plane: a layer-4 TCP balancer. It listens on every published port of a node and
+//! The data plane: a layer-4 balancer. It listens on every published port of a node and
 //! forwards each connection to one of the port's endpoints.
 //!
 //! The balancer runs as a separate process and keeps forwarding while the daemon restarts, is
@@ -21,6 +21,7 @@
 //! * `engine`: the data path, threads that run these state machines on real sockets; another
 //!   engine can replace it without changes to the rest;
 //! * `https`: ports that end TLS, on separate threads;
+//! * `udp`: ports for datagrams, on another thread;
 //! * `syscall`: the engine's system calls, in which tests can inject faults;
 //! * [`proxy`]: the PROXY protocol, which carries the client's address;
 //! * `budget` and `sources`: the memory limit for all connections, and the connection limits
@@ -116,6 +117,8 @@ pub mod table;
 mod tcp_info;
 #[cfg(target_os = "linux")]
 mod timeouts;
+#[cfg(target_os = "linux")]
+mod udp;
 
 #[cfg(target_os = "linux")]
 pub use self::{connection::Finding, tcp_info::TcpInfoReader};

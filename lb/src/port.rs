@@ -293,25 +293,23 @@ impl Port {
                     ejection,
                 })
             }
-            Change::Restored if tracked.host_lost => {
-                HOST_LOST.clone_into(&mut tracked.reason);
-                None
-            }
             Change::Restored => {
-                choice.rotation.restore(key);
-                tracked.reason.clear();
-                tracing::info!(
-                    port = %self.listen,
-                    endpoint = endpoint.id,
-                    address = %endpoint.address,
-                    "endpoint restored"
-                );
-                self.events.publish(Event::Restored {
-                    listen: self.listen,
-                    id: endpoint.id.clone(),
-                });
+                tracked.restore(&mut choice.rotation, self.listen, &self.events);
                 None
             }
+        }
+    }
+
+    /// Ends an ejection without a probe.
+    pub(crate) fn readmit(&self, target: &ProbeTarget) {
+        let mut guard = self.lock();
+        let choice = &mut *guard;
+        if let Some(tracked) = choice.tracked.get_mut(&target.endpoint.key)
+            && tracked.health.is_ejected_by(target.ejection)
+        {
+            tracked.health.reset();
+            tracked.since_ms = now_ms();
+            tracked.restore(&mut choice.rotation, self.listen, &self.events);
         }
     }
 
@@ -510,6 +508,23 @@ impl Choice {
 }
 
 impl Tracked {
+    /// Returns a healthy endpoint to the rotation, unless its host is lost.
+    fn restore(&mut self, rotation: &mut Rotation, listen: ListenAddress, events: &Hub) {
+        if self.host_lost {
+            return HOST_LOST.clone_into(&mut self.reason);
+        }
+        let Endpoint {
+            key, id, address, ..
+        } = &*self.endpoint;
+        rotation.restore(*key);
+        self.reason.clear();
+        tracing::info!(port = %listen, endpoint = id, %address, "endpoint restored");
+        events.publish(Event::Restored {
+            listen,
+            id: id.clone(),
+        });
+    }
+
     /// Ejects or restores the endpoint when its host is lost or back.
     fn heed_host(&mut self, rotation: &mut Rotation, listen: ListenAddress, events: &Hub) {
         let ready = self.state == EndpointState::Ready;

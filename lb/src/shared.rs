@@ -198,7 +198,7 @@ impl Room {
         (self.taken() < self.limit() / 4 * 3).then(|| self.take())?
     }
 
-    fn limit(&self) -> usize {
+    pub(crate) fn limit(&self) -> usize {
         self.limit.load(Ordering::Relaxed)
     }
 

@@ -82,10 +82,10 @@ pub struct ListenAddress {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Protocol {
-    /// The only protocol that the balancer forwards.
+    /// Connections.
     #[default]
     Tcp,
-    /// Reported as a port that cannot be bound.
+    /// Datagrams. The listener's settings for TLS and the PROXY protocol have no effect.
     Udp,
 }
 

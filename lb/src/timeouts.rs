@@ -29,6 +29,10 @@ pub struct Timeouts {
     /// this limit and of the interval above detect a vanished peer within a minute, even while
     /// the other peer keeps sending.
     pub unacknowledged: Duration,
+    /// How long a UDP flow may be silent.
+    pub flow_idle: Duration,
+    /// How long a UDP flow waits for further answers after its client has moved to another flow.
+    pub flow_linger: Duration,
     /// Shortest interval between two probes of an ejected endpoint.
     pub probe_min: Duration,
     /// Longest interval between two probes of an ejected endpoint.
@@ -51,6 +55,8 @@ impl Default for Timeouts {
             kept: Duration::from_secs(1),
             inspect: Duration::from_secs(20),
             unacknowledged: Duration::from_secs(30),
+            flow_idle: Duration::from_secs(60),
+            flow_linger: Duration::from_secs(2),
             probe_min: Duration::from_millis(200),
             probe_max: Duration::from_secs(2),
             host_round: Duration::from_millis(500),

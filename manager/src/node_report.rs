@@ -143,6 +143,8 @@ pub(crate) fn statuses(
             .map(|error| cut(error, TaskStatus::MAX_TEXT_BYTES));
         if let Some(container) = &mut status.container {
             container.id = cut(mem::take(&mut container.id), TaskStatus::MAX_TEXT_BYTES);
+            container.listening.truncate(MAX_PORTS);
+            container.unbound.truncate(MAX_PORTS);
         }
         status.ports.truncate(MAX_PORTS);
         statuses.insert(task, status);

@@ -1,4 +1,4 @@
-//! Finds the TCP ports on which a container accepts connections.
+//! Finds the TCP ports on which a container accepts connections, and notices when it binds its published UDP ports.
 //!
 //! Other nodes refuse connections to all other ports, so that a script that waits for a port works.
 
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use super::sockets::Sockets;
+use super::sockets::{self, Sockets};
 
 /// A task reports no more ports. With more, all ports count as open.
 const MAX_PORTS: usize = 64;
@@ -26,6 +26,9 @@ const ATTENTIVE: Duration = Duration::from_secs(30);
 
 /// The interval after that.
 const RARELY: Duration = Duration::from_secs(1);
+
+/// After this time, all UDP ports count as bound: some programs bind a port only for the moment when they need it.
+const UDP_PATIENCE: Duration = Duration::from_secs(60);
 
 /// A program that reopens its port, for example to restart a worker, does not lose it.
 const FORGET_AFTER: Duration = Duration::from_secs(2);
@@ -48,6 +51,7 @@ pub(crate) struct Listening {
     /// A report about an earlier container is ignored.
     pub(crate) container: String,
     pub(crate) ports: Vec<u16>,
+    pub(crate) unbound: Vec<u16>,
 }
 
 /// A container whose ports are read.
@@ -58,12 +62,15 @@ pub(crate) struct Subject {
     pub(crate) pid: u32,
     /// The ports that were reported last.
     pub(crate) ports: Vec<u16>,
+    /// The published UDP ports that it has not bound yet.
+    pub(crate) unbound: Vec<u16>,
 }
 
 /// Reads a container's ports until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    pub(crate) container: String,
+    container: String,
+    pid: u32,
     ends: AbortHandle,
 }
 
@@ -71,8 +78,14 @@ impl Listener {
     pub(crate) fn spawn(subject: Subject, reports: mpsc::Sender<Listening>) -> Self {
         Self {
             container: subject.container.clone(),
+            pid: subject.pid,
             ends: tokio::spawn(run(subject, reports)).abort_handle(),
         }
+    }
+
+    /// Whether it reads this run of the container.
+    pub(crate) fn reads(&self, subject: &Subject) -> bool {
+        (&self.container, self.pid) == (&subject.container, subject.pid)
     }
 }
 
@@ -95,7 +108,17 @@ async fn run(subject: Subject, reports: mpsc::Sender<Listening>) {
     let sockets = opened.unwrap_or_else(|error| Err(error.into()));
     let mut warned = false;
     let mut history = History::new(subject.ports, Instant::now());
+    let (mut unbound, started) = (subject.unbound, Instant::now());
     loop {
+        let awaited = unbound.len();
+        if awaited > 0 {
+            match sockets::bound_udp(pid).await {
+                Ok(bound) if started.elapsed() < UDP_PATIENCE => {
+                    unbound.retain(|port| !bound.contains(port));
+                }
+                Ok(_) | Err(_) => unbound.clear(),
+            }
+        }
         let read = match &sockets {
             Ok(sockets) => sockets.ports(),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
@@ -111,11 +134,13 @@ async fn run(subject: Subject, reports: mpsc::Sender<Listening>) {
             BTreeSet::from([ContainerStatus::ALL_PORTS])
         });
         history.see(&ports, Instant::now());
-        if let Some(ports) = history.report(Instant::now()) {
+        let changed = history.report(Instant::now());
+        if changed.is_some() || unbound.len() < awaited {
             let report = Listening {
                 task: subject.task.clone(),
                 container: subject.container.clone(),
-                ports,
+                ports: changed.unwrap_or_else(|| history.reported.clone()),
+                unbound: unbound.clone(),
             };
             if reports.send(report).await.is_err() {
                 return;

@@ -1,4 +1,4 @@
-//! Reads the listening TCP sockets of a container.
+//! Reads the listening TCP sockets of a container, and its UDP sockets.
 //!
 //! `/proc/PID/net/tcp` lists them, too. However, each read of it walks the host's whole table of connections, which takes
 //! milliseconds even if the table is empty. A query for listening sockets takes microseconds, but it must come from the
@@ -90,6 +90,38 @@ impl Sockets {
     }
 }
 
+/// The UDP ports that the container of a process has bound, except on loopback addresses. They are read from `/proc`,
+/// because many kernels lack the query for UDP, and they are needed only while a container starts.
+///
+/// # Errors
+///
+/// If the process has ended, or is not visible.
+pub(super) async fn bound_udp(pid: u32) -> io::Result<BTreeSet<u16>> {
+    let v4 = tokio::fs::read_to_string(format!("/proc/{pid}/net/udp")).await?;
+    // The file is missing on a machine without IPv6.
+    let v6 = tokio::fs::read_to_string(format!("/proc/{pid}/net/udp6")).await;
+    let v6 = v6.unwrap_or_default();
+    let bound = v4.lines().chain(v6.lines()).filter_map(local_of_line);
+    let reachable = bound.filter(|(address, _)| !address.is_loopback());
+    Ok(reachable.map(|(_, port)| port).collect())
+}
+
+/// The local address in a line such as `7: 0100007F:0035 …`. The address consists of 32-bit words in the machine's byte
+/// order.
+fn local_of_line(line: &str) -> Option<(IpAddr, u16)> {
+    let (address, port) = line.split_whitespace().nth(1)?.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..address.len()).step_by(8) {
+        let word = u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let address = match <[u8; 4]>::try_from(bytes) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
+    };
+    Some((address, u16::from_str_radix(port, 16).ok()?))
+}
+
 /// Builds a `nlmsghdr` and an `inet_diag_req_v2` for all listening TCP sockets.
 fn request(family: u8) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(REQUEST_LEN as usize);
@@ -173,5 +205,17 @@ mod tests {
         message.pop();
         assert!(read(&message, &mut ports).is_err());
         assert!(read(&message[..7], &mut ports).is_err());
+    }
+
+    #[tokio::test]
+    async fn udp_ports_count_unless_they_are_on_loopback() {
+        let bind = |ip| std::net::UdpSocket::bind((ip, 0)).unwrap();
+        let sockets = [Ipv4Addr::UNSPECIFIED, Ipv4Addr::LOCALHOST].map(bind);
+        let bound = bound_udp(std::process::id()).await.unwrap();
+        let counts =
+            |socket: &std::net::UdpSocket| bound.contains(&socket.local_addr().unwrap().port());
+        assert_eq!(sockets.each_ref().map(counts), [true, false]);
+        let v6 = local_of_line(" 9: 00000000000000000000000000000000:14E9 0:0 07");
+        assert_eq!(v6, Some((Ipv6Addr::UNSPECIFIED.into(), 5353)));
     }
 }

@@ -71,7 +71,7 @@ impl Worker {
             None => drop(self.listeners.remove(id)),
             Some(subject) => {
                 let known = self.listeners.get(id);
-                if known.is_none_or(|listener| listener.container != subject.container) {
+                if known.is_none_or(|listener| !listener.reads(&subject)) {
                     let listener = Listener::spawn(subject, self.listening.0.clone());
                     self.listeners.insert(id.clone(), listener);
                 }

@@ -229,7 +229,7 @@ pub(crate) struct ServiceUpdateArgs {
     /// Add or replace a published port; see `service create --publish`
     #[arg(long, value_name = "PORT", value_parser = port)]
     pub(crate) publish_add: Vec<PortSpec>,
-    /// Remove a published port: PUBLISHED:TARGET, or one of the two
+    /// Remove a published port: PUBLISHED:TARGET, or one of the two; add /udp for a UDP port
     #[arg(long, value_name = "PORT[/PROTOCOL]", value_parser = port)]
     pub(crate) publish_rm: Vec<PortSpec>,
     /// Connect the containers to another network, or change the service's aliases in a network:

@@ -15,7 +15,9 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::model::{PortMode, Service, ServiceId, ServiceSpec, Timestamp, Version};
+use swarmlet_core::model::{
+    PortMode, Protocol, Service, ServiceId, ServiceSpec, Timestamp, Version,
+};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -257,7 +259,10 @@ async fn follow(one: &Changed, args: &StackDeployArgs, client: &Client) -> Resul
     ] {
         let ports: Vec<String> = ports
             .iter()
-            .map(|port| port.published.to_string())
+            .map(|port| match port.protocol {
+                Protocol::Tcp => port.published.to_string(),
+                Protocol::Udp => format!("{}/udp", port.published),
+            })
             .collect();
         if !ports.is_empty() {
             let (name, ports) = (&one.name, ports.join(", "));

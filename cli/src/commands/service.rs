@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use swarmlet_core::model::{PortMode, ServiceId, Version};
+use swarmlet_core::model::{ServiceId, Version};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -68,12 +68,7 @@ pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
         match client.service(name).await {
             Ok(service) => {
                 tasks.extend(client.tasks(service.id.as_str(), "").await?);
-                let ports = service.spec.ports.iter();
-                published.extend(
-                    ports
-                        .filter(|p| p.mode == PortMode::Ingress)
-                        .map(|p| p.published),
-                );
+                published.extend(service.spec.ports.iter().cloned());
                 services.push(service);
             }
             Err(error) => failures.note(&error),
@@ -99,7 +94,7 @@ pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
             .collect();
         for node in &mut others {
             node.port_problems
-                .retain(|problem| published.contains(&problem.port));
+                .retain(|problem| published.iter().any(|port| port.is_affected_by(problem)));
         }
         warn_of_ports(others.iter());
         for service in &services {

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use swarmlet_core::model::{
-    Node, NodeId, PortMode, PortSpec, ServiceId, Task, TaskState, Timestamp,
-};
+use swarmlet_core::model::{Node, NodeId, PortMode, ServiceId, Task, TaskState, Timestamp};
 
 use super::{Row, ago, natural, title, without_digest};
 
@@ -186,14 +184,9 @@ fn port_problem(task: &Task, node: &Node) -> Option<String> {
     if !task.is_live() {
         return None;
     }
-    let is_ours = |port: u16, ports: &[PortSpec]| {
-        ports
-            .iter()
-            .any(|spec| spec.published == port && spec.mode == PortMode::Ingress)
-    };
     node.port_problems
         .iter()
-        .find(|problem| is_ours(problem.port, &task.ports))
+        .find(|problem| task.ports.iter().any(|port| port.is_affected_by(problem)))
         .map(|problem| {
             format!(
                 "port {}/{}: {}",

@@ -265,8 +265,8 @@ fn mistakes_are_found_before_the_cluster_is_asked() {
             "invalid service name \"a b\": 1 to 63 letters, digits, '-' or '_', the first and last a letter or digit",
         ),
         (
-            &["-p", "53:53/udp", "x"],
-            "port 53:53/udp cannot be published through the ingress mesh: use mode=host",
+            &["-p", "443:443/udp,tls=example.com", "x"],
+            "port 443:443/udp cannot use TLS or the PROXY protocol, which need TCP: remove the option",
         ),
         (
             &["--limit-memory=1m", "x"],

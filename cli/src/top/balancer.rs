@@ -8,6 +8,7 @@ use swarmlet_core::model::{Task, Timestamp};
 use swarmlet_lb::status::{
     ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, Status, Traffic,
 };
+use swarmlet_lb::table::Protocol;
 
 use super::model::Level;
 use crate::output::short_time;
@@ -112,6 +113,9 @@ fn port(before: Option<&ListenerStatus>, now: &ListenerStatus) -> Option<Endpoin
     let lost = lost(now).saturating_sub(before.map_or(0, lost));
     let state = match &now.error {
         Some(reason) => format!("not bound: {reason}"),
+        None if lost > 0 && now.listen.protocol == Protocol::Udp => {
+            "datagrams were dropped".to_owned()
+        }
         None if lost > 0 => "clients were reset".to_owned(),
         None => return None,
     };

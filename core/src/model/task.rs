@@ -124,6 +124,23 @@ impl Task {
         })
     }
 
+    /// The ports of its container that get datagrams from the balancers.
+    pub fn udp_targets(&self) -> impl Iterator<Item = u16> {
+        let is_udp =
+            |port: &&PortSpec| (port.protocol, port.mode) == (Protocol::Udp, PortMode::Ingress);
+        self.ports.iter().filter(is_udp).map(|port| port.target)
+    }
+
+    /// Whether its container has opened a port. Only the [UDP targets](Self::udp_targets) are known for UDP.
+    #[must_use]
+    pub fn has_opened(&self, protocol: Protocol, port: u16) -> bool {
+        let container = self.status.container.as_ref();
+        match protocol {
+            Protocol::Tcp => self.listens_on(port),
+            Protocol::Udp => container.is_none_or(|container| !container.unbound.contains(&port)),
+        }
+    }
+
     /// Whether its node must have the secrets and configs of its container: the container runs, or the node may start
     /// it. Without managers, a node restarts tasks that have ended.
     #[must_use]
@@ -280,6 +297,9 @@ pub struct ContainerStatus {
     /// all, if the ports cannot be listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub listening: Vec<u16>,
+    /// Targets of published UDP ports that its programs have not bound yet.
+    #[serde(rename = "UnboundUDP", skip_serializing_if = "Vec::is_empty")]
+    pub unbound: Vec<u16>,
 }
 
 impl ContainerStatus {

@@ -390,15 +390,14 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
                 port.published
             ));
         }
-        if port.mode == PortMode::Ingress && port.protocol == Protocol::Udp {
+        let has_proxy = port.proxy_protocol.is_some() || !port.accept_proxy.is_empty();
+        if port.protocol == Protocol::Udp && (has_proxy || port.tls.is_some()) {
             return invalid(format!(
-                "port {}:{}/udp cannot be published through the ingress mesh: use mode=host",
+                "port {}:{}/udp cannot use TLS or the PROXY protocol, which need TCP: remove the option",
                 port.published, port.target
             ));
         }
-        if port.mode == PortMode::Host
-            && (port.proxy_protocol.is_some() || !port.accept_proxy.is_empty())
-        {
+        if port.mode == PortMode::Host && has_proxy {
             return invalid(format!(
                 "port {}:{} cannot use the PROXY protocol with mode=host, which bypasses the \
                  balancer: use mode=ingress",

@@ -80,7 +80,17 @@ fn ports_must_be_servable() {
     );
     check(
         |spec| spec.ports = vec![port(53, 53, Protocol::Udp, PortMode::Ingress)],
-        Err("port 53:53/udp cannot be published through the ingress mesh: use mode=host"),
+        Ok(()),
+    );
+    let with_proxy = PortSpec {
+        proxy_protocol: Some(ProxyProtocol::V2),
+        ..port(53, 53, Protocol::Udp, PortMode::Ingress)
+    };
+    check(
+        |spec| spec.ports = vec![with_proxy],
+        Err(
+            "port 53:53/udp cannot use TLS or the PROXY protocol, which need TCP: remove the option",
+        ),
     );
     for own in [2374, 2377, 2378] {
         for mode in [PortMode::Ingress, PortMode::Host] {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::ensure_default;
 use crate::command::Command;
-use crate::endpoints::{EndpointState, NetworkTaskState, derive, is_routable};
+use crate::endpoints::{Endpoint, EndpointState, NetworkTaskState, derive, is_routable};
 use crate::model::{
-    Attachment, ContainerStatus, EndpointMode, NetworkId, NetworkSpec, NodeState, ServiceSpec,
-    Task, TaskState, UpdateOrder,
+    Attachment, ContainerStatus, EndpointMode, NetworkId, NetworkSpec, NodeState, PortSpec,
+    Protocol, ServiceSpec, Task, TaskState, UpdateOrder,
 };
 use crate::testing::{World, ingress, node_id, observed, service_id, spec};
 
@@ -403,10 +403,15 @@ fn the_hosts_network_needs_no_address() {
 }
 
 fn run(world: &mut World, task: &Task, listening: &[u16]) {
+    run_with(world, task, listening, &[]);
+}
+
+fn run_with(world: &mut World, task: &Task, listening: &[u16], unbound: &[u16]) {
     let mut status = observed(task, TaskState::Running);
     status.at = world.now;
     status.container = Some(ContainerStatus {
         listening: listening.to_vec(),
+        unbound: unbound.to_vec(),
         ..ContainerStatus::default()
     });
     world.ok(Command::ReportTask {
@@ -453,6 +458,39 @@ fn a_new_task_serves_once_it_listens() {
     check(&[8000], moment, (2, 1));
     // The new version may listen on nothing.
     check(&[], Duration::from_secs(60), (1, 1));
+}
+
+#[test]
+fn a_new_task_gets_datagrams_once_it_has_bound_its_port() {
+    let mut world = world(1);
+    create_default(&mut world);
+    let mut dns = spec("dns", 2);
+    dns.ports = vec![PortSpec {
+        protocol: Protocol::Udp,
+        ..ingress(53, 5353)
+    }];
+    dns.update.order = Some(UpdateOrder::StartFirst);
+    world.ok(create(1, dns));
+    for task in place(&mut world) {
+        run(&mut world, &task, &[]);
+    }
+    world.update(1, |spec| spec.task.force_update += 1);
+    world.settle();
+    let mut members = world.members().into_iter();
+    let new = members.find(|task| task.status.state < TaskState::Running);
+    let new = new.unwrap();
+    for (unbound, expected) in [(&[5353][..], 0), (&[], 1)] {
+        run_with(&mut world, &new, &[], unbound);
+        world.pass(Duration::from_millis(1));
+        world.settle();
+        let table = derive(&world.state);
+        let is_new_and_ready = |endpoint: &&Endpoint| {
+            endpoint.task == new.id && endpoint.state == EndpointState::Ready
+        };
+        let ready = table.listeners[0].endpoints.iter().filter(is_new_and_ready);
+        let draining = world.state.tasks().filter(|task| task.draining.is_some());
+        assert_eq!((ready.count(), draining.count()), (expected, expected));
+    }
 }
 
 #[test]

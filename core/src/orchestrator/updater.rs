@@ -157,7 +157,7 @@ struct Update<'a> {
     slots: Vec<Change<'a>>,
     wanted: usize,
     /// The ports that a new task must open.
-    ports: BTreeSet<u16>,
+    ports: ports::Ports,
 }
 
 /// A slot that changes from one version to the next.

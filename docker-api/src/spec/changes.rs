@@ -115,8 +115,8 @@ fn ports(stored: &[PortSpec], new: &[PortSpec]) -> Vec<PortSpec> {
             (one.published, one.target, one.protocol)
                 == (other.published, other.target, other.protocol)
         },
-        |one, other| one.published == other.published,
-        |one, other| one.target == other.target,
+        |one, other| (one.published, one.protocol) == (other.published, other.protocol),
+        |one, other| (one.target, one.protocol) == (other.target, other.protocol),
     ];
     let (mut unused, mut earlier) = (stored.to_vec(), vec![None; new.len()]);
     for is_same in rules {

@@ -51,7 +51,7 @@ fn the_tests_of_docker_py_pass_except_those_in_the_guide() -> Result<()> {
         "{report}\ndifferent: {:?}",
         &failed ^ &listed
     );
-    assert!(named("PASSED ").count() > 90, "{report}");
+    assert!(named("PASSED ").count() > 95, "{report}");
     eprintln!("docker-py: {}", report.lines().last().unwrap_or_default());
     Ok(())
 }

@@ -13,3 +13,4 @@ mod placement;
 mod ports;
 mod restart;
 mod traffic;
+mod udp;

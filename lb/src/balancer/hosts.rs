@@ -32,7 +32,7 @@ use crate::{
     random::random,
     shared::Shared,
     socket::ConnectError,
-    table::{EndpointState, Table},
+    table::{EndpointState, Protocol, Table},
 };
 
 /// Maximum number of endpoints of a host that are probed in turn. More would
@@ -81,7 +81,9 @@ impl Hosts {
 
     fn find_witnesses(&self, table: &Table) {
         let mut found: HashMap<&str, Vec<Witness>> = HashMap::new();
-        for endpoint in table.listeners.iter().flat_map(|one| &one.endpoints) {
+        let listeners = table.listeners.iter();
+        let tcp = listeners.filter(|one| one.listen.protocol == Protocol::Tcp);
+        for endpoint in tcp.flat_map(|one| &one.endpoints) {
             if let Some(host) = &endpoint.host
                 && endpoint.state == EndpointState::Ready
             {

@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
+    os::fd::OwnedFd,
     sync::Arc,
 };
 
@@ -17,6 +18,7 @@ use crate::{
     shared::Shared,
     status::{ListenerStatus, PortError},
     table::{ListenAddress, Listener, Protocol},
+    udp::Udp,
 };
 
 /// Result of binding one address.
@@ -36,16 +38,18 @@ pub(super) struct Published {
     listeners: Vec<(Listener, Arc<Port>)>,
     gate: Arc<Gate>,
     shared: Arc<Shared>,
+    udp: Arc<Udp>,
     bindings: BTreeMap<IpAddr, Binding>,
 }
 
 impl Published {
-    pub(super) fn new(listen: ListenAddress, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(listen: ListenAddress, shared: &Arc<Shared>, udp: &Arc<Udp>) -> Self {
         Self {
             listen,
             listeners: Vec::new(),
             gate: Arc::new(Gate::new(Port::new(listen, shared.events.clone()))),
-            shared,
+            shared: Arc::clone(shared),
+            udp: Arc::clone(udp),
             bindings: BTreeMap::new(),
         }
     }
@@ -207,21 +211,7 @@ impl Published {
 
     fn bind_one(&mut self, ip: IpAddr, inherited: &mut Inherited) {
         let address = SocketAddr::new(ip, self.listen.port);
-        let binding = match self.listen.protocol {
-            Protocol::Tcp => self.bind_tcp(address, inherited),
-            Protocol::Udp => Binding::Failed(format!(
-                "cannot listen on {address} for UDP: the balancer forwards only TCP"
-            )),
-        };
-        self.bindings.insert(ip, binding);
-    }
-
-    fn bind_tcp(&self, address: SocketAddr, inherited: &mut Inherited) -> Binding {
-        let bound = match inherited.remove(&address) {
-            Some(socket) => Ok(Some(socket)),
-            None => listen(address),
-        };
-        match bound {
+        let binding = match self.open(address, inherited) {
             Ok(Some(socket)) => {
                 let listening = Listening {
                     id: self.shared.next_listening_id(),
@@ -232,6 +222,18 @@ impl Published {
             }
             Ok(None) => Binding::NotNeeded,
             Err(error) => Binding::Failed(explain(address, &error)),
+        };
+        self.bindings.insert(ip, binding);
+    }
+
+    fn open(&self, address: SocketAddr, inherited: &mut Inherited) -> io::Result<Option<OwnedFd>> {
+        let protocol = self.listen.protocol;
+        if protocol == Protocol::Udp {
+            self.udp.start()?;
+        }
+        match inherited.remove(&(protocol, address)) {
+            Some(socket) => Ok(Some(socket)),
+            None => listen(protocol, address),
         }
     }
 }

@@ -25,7 +25,7 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
     let chooser = Chooser::new(Arc::clone(&shared));
     let balancer = spawn(shared, workers, chooser, Vec::new());
     balancer
-        .inherit(Inherited::from([(ready, socket.into())]))
+        .inherit(Inherited::from([((Protocol::Tcp, ready), socket.into())]))
         .await
         .unwrap();
     let listener = |port: u16| Listener {

@@ -6,7 +6,11 @@ use super::{
     client::{Client, ClientError},
     wire::MAX_PER_FRAME,
 };
-use crate::table::{ListenAddress, Table};
+use crate::{
+    balancer::Inherited,
+    bind::protocol_of,
+    table::{ListenAddress, Protocol, Table},
+};
 
 /// Holds duplicates of a balancer's listening sockets, so that no port closes
 /// when the balancer ends. Clients wait in the sockets' queues until the next
@@ -18,7 +22,7 @@ use crate::table::{ListenAddress, Table};
 /// could not bind a port that moves to another address.
 #[derive(Debug, Default)]
 pub struct Keeper {
-    held: BTreeMap<SocketAddr, Held>,
+    held: BTreeMap<(Protocol, SocketAddr), Held>,
     /// Highest socket id that the current balancer has reported.
     newest: u32,
     /// The held sockets come from an earlier balancer, and the current one was
@@ -78,14 +82,16 @@ impl Keeper {
             let is_last = sockets.len() < MAX_PER_FRAME;
             for (label, socket) in sockets {
                 newest = newest.max(label.id);
+                let protocol = protocol_of(&socket).unwrap_or_default();
                 let held = Held {
                     listen: ListenAddress {
+                        port: label.address.port(),
+                        protocol,
                         ip: label.listen_address,
-                        ..label.address.port().into()
                     },
                     socket: Arc::new(socket),
                 };
-                fetched.insert(label.address, held);
+                fetched.insert((protocol, label.address), held);
             }
             if is_last {
                 break;
@@ -101,12 +107,13 @@ impl Keeper {
     }
 
     /// Releases the sockets to the caller, which listens on them from now on.
-    pub(crate) fn into_sockets(self) -> impl Iterator<Item = (SocketAddr, OwnedFd)> {
+    pub(crate) fn into_sockets(self) -> Inherited {
         self.held
             .into_iter()
             // This is the only reference: calls that send the sockets borrow the
             // keeper.
             .filter_map(|(address, held)| Some((address, Arc::into_inner(held.socket)?)))
+            .collect()
     }
 
     /// Offers all sockets to a balancer before it gets its first table. The
@@ -120,7 +127,7 @@ impl Keeper {
         self.begin_anew();
         let all: Vec<_> = self.held.iter().collect();
         for some in all.chunks(MAX_PER_FRAME) {
-            let addresses = some.iter().map(|(address, _)| **address).collect();
+            let addresses = some.iter().map(|((_, address), _)| *address).collect();
             let sockets = some
                 .iter()
                 .map(|(_, held)| Arc::clone(&held.socket))

@@ -356,8 +356,8 @@ async fn inherit(
 ) -> Result<Reply, ClientFault> {
     let mut inherited = Inherited::new();
     for (address, socket) in addresses.iter().zip(sockets) {
-        match bind::take_over(*address, socket) {
-            Ok(socket) => inherited.insert(*address, socket),
+        match bind::take_over(*address, &socket) {
+            Ok(protocol) => inherited.insert((protocol, *address), socket),
             Err(error) => {
                 tracing::warn!(%address, %error, "refused an inherited socket");
                 return Ok(Reply::Refused(Refusal::NotListening { address: *address }));

@@ -50,7 +50,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
             shared.events.clone(),
         ))
     });
-    let socket = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let socket = listen(table::Protocol::Tcp, "127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = TcpListener::from(socket.expect("there is IPv4"));
     let address = listener.local_addr().unwrap();
     let listening = Listening {

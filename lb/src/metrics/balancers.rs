@@ -16,6 +16,7 @@ use super::{Labels, Page, signed};
 use crate::status::{
     ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, Status, Traffic,
 };
+use crate::table::Protocol;
 
 /// Maximum number of endpoints with their own series. Each has eight series, a total that a
 /// scrape handles easily.
@@ -227,6 +228,9 @@ fn port_labels(listener: &ListenerStatus) -> Labels {
         ("port".to_owned(), listen.port.to_string()),
         ("service".to_owned(), listener.service.clone()),
     ];
+    if listen.protocol == Protocol::Udp {
+        labels.push(("protocol".to_owned(), "udp".to_owned()));
+    }
     // A service can have several listeners on one port, but they have no name in common.
     let name = listener.names.first().filter(|_| !listener.redirect);
     labels.extend(name.map(|name| ("name".to_owned(), name.clone())));

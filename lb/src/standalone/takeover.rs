@@ -58,9 +58,7 @@ impl Predecessor {
             "taking over from the running balancer"
         );
         // The successor's task ends only with this process.
-        let _ = successor
-            .inherit(self.sockets.into_sockets().collect())
-            .await;
+        let _ = successor.inherit(self.sockets.into_sockets()).await;
         Retiring {
             client: self.client,
             pid: self.pid,

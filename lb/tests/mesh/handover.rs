@@ -32,7 +32,7 @@ fn table(listeners: &[Listener]) -> Table {
 
 /// The next balancer at the path of `old`, which has made room, with its
 /// sockets and this table.
-async fn succeed(old: &mut Mesh, keeper: &mut Keeper, listeners: &[Listener]) -> Mesh {
+pub(crate) async fn succeed(old: &mut Mesh, keeper: &mut Keeper, listeners: &[Listener]) -> Mesh {
     keeper.update(&mut old.client).await.unwrap();
     let path = old.config.control.clone();
     move_aside(&path).unwrap();

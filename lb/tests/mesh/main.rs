@@ -24,3 +24,4 @@ mod settings;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;
+mod udp;

@@ -6,12 +6,7 @@ use std::{
     time::Instant,
 };
 
-use swarmlet_lb::{
-    Event,
-    control::Keeper,
-    status::PortError,
-    table::{ListenAddress, Listener, Protocol, Table},
-};
+use swarmlet_lb::{Event, control::Keeper, status::PortError, table::Table};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -184,31 +179,6 @@ async fn a_port_moves_between_one_address_and_all() {
     let mut mesh = Mesh::start_with(everywhere).await;
     keeper.hand_over(&mut mesh.client).await.unwrap();
     assert_eq!(mesh.set(&[one]).await.port_errors, []);
-    mesh.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_udp_port_is_refused_and_hurts_no_other() {
-    let mut mesh = Mesh::start().await;
-    let port = own_port();
-    let backend = Backend::named("a").await;
-    let tcp = listener(port, vec![ready("a", backend.address)]);
-    let udp = Listener {
-        listen: ListenAddress {
-            protocol: Protocol::Udp,
-            ..port.into()
-        },
-        ..tcp.clone()
-    };
-    let errors = [PortError {
-        listen: udp.listen,
-        reason: format!(
-            "cannot listen on {}:{port} for UDP: the balancer forwards only TCP",
-            own_ip()
-        ),
-    }];
-    assert_eq!(mesh.set(&[tcp, udp]).await.port_errors, errors);
-    assert_eq!(fetch(port).await.unwrap(), "a");
     mesh.stop().await;
 }
 

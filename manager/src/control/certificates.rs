@@ -128,7 +128,8 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 
 /// A PROXY header comes before the server name, so services on one port cannot differ in it.
 fn different_proxies(spec: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
-    let port = spec.ports.iter().find(|port| {
+    let mut ports = spec.ports.iter().filter(|port| port.tls.is_some());
+    let port = ports.find(|port| {
         let mut theirs = other.ports.iter().filter(|theirs| theirs.tls.is_some());
         theirs.any(|theirs| {
             theirs.published == port.published && theirs.accept_proxy != port.accept_proxy

@@ -12,6 +12,7 @@ mod images;
 mod networks;
 mod nodes;
 mod plan;
+mod ports;
 pub(crate) mod resolve;
 mod services;
 #[cfg(test)]
@@ -119,7 +120,7 @@ impl ControlService {
         Ok(Images::resolve(&self.resolve_image, query, &spec, replaced).await)
     }
 
-    /// The specification of a new service, with warnings about its images, volumes and certificates.
+    /// The specification of a new service, with warnings about its images, volumes and ports.
     async fn new_service(
         &self,
         state: &State,
@@ -134,7 +135,7 @@ impl ControlService {
         images.set(&mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
-        warnings.extend(certificates::warnings(state, &spec));
+        warnings.extend(ports::warnings(state, &spec));
         Ok((spec, warnings))
     }
 
@@ -278,7 +279,7 @@ impl Control for ControlService {
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),
-                certificates::warnings(state, &spec),
+                ports::warnings(state, &spec),
             );
             // Nothing is written for an equal specification, because most deployments of a stack change few services.
             // It does continue a paused update.

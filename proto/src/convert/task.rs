@@ -103,7 +103,8 @@ record!(ContainerStatus {
     exit_code,
     address,
     ejected,
-    listening
+    listening,
+    unbound
 });
 record!(TaskPort {
     target,

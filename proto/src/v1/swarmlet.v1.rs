@@ -2546,6 +2546,9 @@ pub struct ContainerStatus {
     /// TCP ports on which its programs listen. Zero: all ports are open.
     #[prost(uint32, repeated, tag = "400")]
     pub listening: ::prost::alloc::vec::Vec<u32>,
+    /// Targets of published UDP ports that its programs have not bound yet.
+    #[prost(uint32, repeated, tag = "401")]
+    pub unbound: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskPort {

@@ -182,16 +182,21 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
         any::<u32>(),
         option::of(any::<i32>()),
         option::of(any::<IpAddr>()),
-        (any::<bool>(), vec(any::<u16>(), 0..3)),
+        (
+            any::<bool>(),
+            vec(any::<u16>(), 0..3),
+            vec(any::<u16>(), 0..3),
+        ),
     )
         .prop_map(
-            |(id, pid, exit_code, address, (ejected, listening))| ContainerStatus {
+            |(id, pid, exit_code, address, (ejected, listening, unbound))| ContainerStatus {
                 id,
                 pid,
                 exit_code,
                 address,
                 ejected,
                 listening,
+                unbound,
             },
         );
     let port = (any::<u16>(), any::<u16>(), protocol(), port_mode()).prop_map(

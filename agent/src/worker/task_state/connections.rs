@@ -7,6 +7,7 @@ use swarmlet_core::model::TaskState;
 use super::Entry;
 use crate::network::OwnTask;
 use crate::network::listening::{Listening, Subject};
+use crate::runtime::Container;
 
 impl Entry {
     /// Returns the address at which the task accepts connections: `None` if it accepts none, `Some(None)` if it uses
@@ -42,16 +43,30 @@ impl Entry {
     /// Returns the container whose open ports are read, if other containers can reach it.
     pub(in crate::worker) fn to_read(&self) -> Option<Subject> {
         let container = self.container.as_ref().filter(|found| found.is_running())?;
-        let has_networks = self
-            .task
-            .as_ref()
-            .is_some_and(|task| !task.networks.is_empty());
-        (has_networks && container.pid != 0).then(|| Subject {
+        let status = self.status.container.as_ref();
+        let status =
+            status.filter(|status| (&status.id, status.pid) == (&container.id, container.pid))?;
+        self.is_read(container).then(|| Subject {
             task: self.id.clone(),
             container: container.id.clone(),
             pid: container.pid,
             ports: self.listening().to_vec(),
+            unbound: status.unbound.clone(),
         })
+    }
+
+    /// The UDP ports that a new container must bind before it gets datagrams.
+    pub(super) fn udp_to_await(&self, container: &Container) -> Vec<u16> {
+        let task = self.task.iter().filter(|_| self.is_read(container));
+        task.flat_map(|task| task.udp_targets()).collect()
+    }
+
+    fn is_read(&self, container: &Container) -> bool {
+        let has_networks = self
+            .task
+            .as_ref()
+            .is_some_and(|task| !task.networks.is_empty());
+        has_networks && container.pid != 0
     }
 
     /// Records the open ports of a container.
@@ -60,6 +75,7 @@ impl Entry {
             && container.id == listening.container
         {
             container.listening = listening.ports;
+            container.unbound = listening.unbound;
         }
     }
 

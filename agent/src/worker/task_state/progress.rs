@@ -123,9 +123,16 @@ impl Entry {
         }
         let ejected = self.is_ejected();
         let before = self.status.container.take();
-        let listening = before
-            .filter(|before| before.id == container.id && container.is_running())
-            .map_or_else(Vec::new, |before| before.listening);
+        let (listening, unbound) = match before {
+            _ if !container.is_running() => Default::default(),
+            Some(before) if before.id == container.id && before.pid == container.pid => {
+                (before.listening, before.unbound)
+            }
+            Some(before) if before.id == container.id => {
+                (before.listening, self.udp_to_await(&container))
+            }
+            _ => (Vec::new(), self.udp_to_await(&container)),
+        };
         self.status.container = Some(ContainerStatus {
             id: container.id.clone(),
             pid: container.pid,
@@ -133,6 +140,7 @@ impl Entry {
             address: container.address,
             ejected,
             listening,
+            unbound,
         });
         self.status.ports.clone_from(&container.ports);
         if !self.is_leaving() {

@@ -74,7 +74,7 @@ fn tables_are_translated() {
         (false, Some(Version::V2))
     );
     table.validate().unwrap();
-    // UDP is not balanced, and other nodes answer for their own tasks.
+    // Relays carry no published UDP, and other nodes answer for their own tasks.
     let published = Published {
         task_port: 20_001,
         task: task(1).to_string(),

@@ -1,0 +1,123 @@
+//! Published UDP ports. One thread forwards the datagrams of all of them.
+//!
+//! `forwarder` moves the datagrams, `flows` remembers which client uses which endpoint, and `socket` has the system
+//! calls. ARCHITECTURE.md lists the invariants and the failures.
+
+mod flows;
+mod forwarder;
+pub(crate) mod socket;
+
+use std::{
+    io,
+    os::fd::OwnedFd,
+    sync::{Arc, OnceLock, mpsc},
+};
+
+use rustix::event::{EventfdFlags, eventfd};
+use tokio::sync::oneshot;
+
+use self::forwarder::Forwarder;
+use crate::{engine::Listening, shared::Shared};
+
+/// The handle of the thread. The thread ends with the balancer.
+#[derive(Debug)]
+pub(crate) struct Udp {
+    shared: Arc<Shared>,
+    /// Empty before the first UDP port.
+    mailbox: OnceLock<Mailbox>,
+}
+
+/// Each sender waits for its answer, so few commands are queued.
+#[derive(Debug, Clone)]
+struct Mailbox {
+    commands: mpsc::Sender<(Command, oneshot::Sender<()>)>,
+    /// An eventfd that ends the thread's wait for datagrams.
+    bell: Arc<OwnedFd>,
+}
+
+#[derive(Debug)]
+enum Command {
+    Listen(Vec<Arc<Listening>>),
+    Part,
+    End,
+}
+
+impl Udp {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            mailbox: OnceLock::new(),
+        }
+    }
+
+    /// Starts the thread, unless it runs.
+    ///
+    /// # Errors
+    ///
+    /// The machine lacks threads, descriptors or memory.
+    pub(crate) fn start(&self) -> io::Result<()> {
+        if self.mailbox.get().is_some() {
+            return Ok(());
+        }
+        let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+        let forwarder = Forwarder::new(Arc::clone(&self.shared), Arc::clone(&bell))?;
+        let (commands, received) = mpsc::channel();
+        let running = self.shared.tasks.token();
+        let thread = std::thread::Builder::new().name("udp".to_owned());
+        thread.spawn(move || {
+            run(forwarder, &received);
+            drop(running);
+        })?;
+        let mailbox = self
+            .mailbox
+            .get_or_init(|| Mailbox { commands, bell })
+            .clone();
+        let ended = self.shared.abort.clone();
+        self.shared.runtime.spawn(async move {
+            ended.cancelled().await;
+            mailbox.ask(Command::End).await;
+        });
+        Ok(())
+    }
+
+    /// Reads from exactly these sockets. Once this returns, the other ones and their flows are closed, and no datagram
+    /// follows a choice of an earlier table.
+    pub(crate) async fn publish(&self, sockets: Vec<Arc<Listening>>) {
+        if let Some(mailbox) = self.mailbox.get() {
+            mailbox.ask(Command::Listen(sockets)).await;
+        }
+    }
+
+    /// Leaves the sockets to a successor. Answers that are under way still reach their clients.
+    pub(crate) async fn part(&self) {
+        if let Some(mailbox) = self.mailbox.get() {
+            mailbox.ask(Command::Part).await;
+        }
+    }
+}
+
+impl Mailbox {
+    /// Returns once the thread has carried out the command, or has ended.
+    async fn ask(&self, command: Command) {
+        let (reply, done) = oneshot::channel();
+        let _ = self.commands.send((command, reply));
+        // This fails only if the counter is full, and then the thread wakes anyway.
+        let _ = rustix::io::write(&self.bell, &1_u64.to_ne_bytes());
+        let _ = done.await;
+    }
+}
+
+fn run(mut forwarder: Forwarder, commands: &mpsc::Receiver<(Command, oneshot::Sender<()>)>) {
+    loop {
+        forwarder.round();
+        for (command, reply) in commands.try_iter() {
+            match command {
+                Command::Listen(sockets) => forwarder.listen(sockets),
+                Command::Part => forwarder.part(),
+                Command::End => return,
+            }
+            // The balancer's task may have ended.
+            let _ = reply.send(());
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Moves datagrams between the published sockets and the sockets of flows.
+//!
+//! Nothing waits or is queued here. A datagram that the kernel does not take is dropped, as a router would drop it.
+
+use std::{
+    collections::HashMap,
+    io,
+    mem::MaybeUninit,
+    net::UdpSocket,
+    os::fd::{AsFd, OwnedFd},
+    sync::Arc,
+    time::Instant,
+};
+
+use rustix::event::{
+    Timespec,
+    epoll::{self, CreateFlags, EventData, EventFlags},
+};
+
+use super::{
+    flows::{FlowId, Flows},
+    socket::{self, Ends},
+};
+use crate::{
+    connection::{MAX_TRIES, Moved},
+    engine::Listening,
+    health::Outcome,
+    port::{Lease, Port},
+    select::EndpointKey,
+    shared::{Permit, Shared},
+};
+
+/// Larger than any datagram.
+const BUFFER: usize = 1 << 16;
+
+/// Sockets in one round, and datagrams of one socket, so that no socket and no command waits for long.
+const BATCH: usize = 64;
+
+/// Each flow takes one of the machine's 28,000 ephemeral ports. Two balancers must leave some for other programs.
+const MAX_FLOWS: usize = 8192;
+
+/// A larger first datagram is not kept for a second attempt. This bounds the memory of all flows to 16 MiB.
+const MAX_KEPT: usize = 2048;
+
+/// Marks the tokens of published sockets. The other tokens are ids of flows.
+const PUBLISHED: u64 = 1 << 63;
+
+const BELL: u64 = u64::MAX;
+
+pub(super) struct Forwarder {
+    shared: Arc<Shared>,
+    epoll: OwnedFd,
+    bell: Arc<OwnedFd>,
+    published: HashMap<u32, Arc<Listening>>,
+    flows: Flows<(u32, Ends), Flow>,
+    swept_at: Instant,
+    buffer: Vec<u8>,
+}
+
+/// A client, and the socket at which it arrived.
+#[derive(Clone)]
+struct Client {
+    published: Arc<Listening>,
+    ends: Ends,
+}
+
+struct Flow {
+    client: Client,
+    socket: UdpSocket,
+    lease: Lease,
+    /// The flow's only datagram so far, and the endpoints that refused it. If this endpoint refuses as well, the
+    /// datagram was not delivered, so it can go to another one.
+    first: Option<(Vec<u8>, Vec<EndpointKey>)>,
+    _permit: Permit,
+}
+
+impl Forwarder {
+    /// A write to the eventfd `bell` ends the wait of a round.
+    pub(super) fn new(shared: Arc<Shared>, bell: Arc<OwnedFd>) -> io::Result<Self> {
+        let forwarder = Self {
+            shared,
+            epoll: epoll::create(CreateFlags::CLOEXEC)?,
+            bell,
+            published: HashMap::new(),
+            flows: Flows::new(),
+            swept_at: Instant::now(),
+            buffer: vec![0; BUFFER],
+        };
+        forwarder.watch(&forwarder.bell, BELL)?;
+        Ok(forwarder)
+    }
+
+    /// Reads from exactly these sockets. The flows of other sockets end, because they would keep their ports bound.
+    pub(super) fn listen(&mut self, sockets: Vec<Arc<Listening>>) {
+        let listed: HashMap<_, _> = sockets.into_iter().map(|one| (one.id, one)).collect();
+        let closed = self.unwatch(|id| !listed.contains_key(&id));
+        if !closed.is_empty() {
+            self.flows
+                .remove_if(|flow| closed.contains(&flow.client.published.id));
+        }
+        for (id, published) in listed {
+            if self.published.contains_key(&id) {
+                continue;
+            }
+            match self.watch(&published.socket, PUBLISHED | u64::from(id)) {
+                Ok(()) => drop(self.published.insert(id, published)),
+                Err(error) => {
+                    let port = published.gate.port.listen();
+                    tracing::error!(%port, %error, "cannot wait for datagrams before the next table");
+                }
+            }
+        }
+    }
+
+    /// Stops reading from the published sockets. The flows still pass answers on.
+    pub(super) fn part(&mut self) {
+        self.unwatch(|_| true);
+        self.flows.retire_if(|_| true);
+    }
+
+    /// Waits for datagrams, and forwards some of them.
+    pub(super) fn round(&mut self) {
+        // Hosts are not found lost more often.
+        let sweep_every = self.shared.timeouts.host_round;
+        let patience = Timespec::try_from(sweep_every).ok();
+        let patience = patience.filter(|_| !self.flows.is_empty());
+        let mut events = [MaybeUninit::uninit(); BATCH];
+        let Ok((events, _)) = epoll::wait(&self.epoll, &mut events, patience.as_ref()) else {
+            // Only a signal can interrupt the call.
+            return;
+        };
+        let (now, mut buffer) = (Instant::now(), std::mem::take(&mut self.buffer));
+        for token in events.iter().map(|event| event.data.u64()) {
+            match token {
+                // The read resets the counter, and cannot fail while the counter is set.
+                BELL => _ = rustix::io::read(&self.bell, &mut [0; 8]),
+                PUBLISHED.. => self.pass_requests(token as u32, &mut buffer, now),
+                flow => self.pass_answers(flow, &mut buffer, now),
+            }
+        }
+        self.buffer = buffer;
+        if now >= self.swept_at + sweep_every {
+            self.swept_at = now;
+            self.sweep(now);
+        }
+    }
+
+    /// Retires the flows of endpoints that are draining or lost, and ends the silent ones.
+    fn sweep(&mut self, now: Instant) {
+        self.flows.retire_if(|flow| {
+            let endpoint = flow.lease.endpoint();
+            endpoint.is_leaving() || endpoint.host().is_some_and(|host| host.is_lost())
+        });
+        let timeouts = &self.shared.timeouts;
+        self.flows
+            .expire(now, timeouts.flow_idle, timeouts.flow_linger);
+    }
+
+    fn pass_requests(&mut self, id: u32, buffer: &mut [u8], now: Instant) {
+        let Some(published) = self.published.get(&id).cloned() else {
+            return;
+        };
+        for _ in 0..BATCH {
+            let (length, ends) = match socket::receive(&published.socket, buffer) {
+                Ok(Some(received)) => received,
+                Ok(None) => continue,
+                Err(_) => return,
+            };
+            let datagram = &buffer[..length];
+            if !self.continue_flow((id, ends), datagram, now) {
+                published.gate.port.count_accepted();
+                let published = Arc::clone(&published);
+                self.open_flow(Client { published, ends }, datagram, Vec::new(), now);
+            }
+        }
+    }
+
+    /// Sends a datagram by the client's flow. Returns `false` if the datagram needs a new flow.
+    fn continue_flow(&mut self, client: (u32, Ends), datagram: &[u8], now: Instant) -> bool {
+        let Some((id, flow)) = self.flows.of_client(&client, now) else {
+            return false;
+        };
+        if flow.lease.endpoint().is_leaving() {
+            self.flows.retire(id);
+            return false;
+        }
+        match flow.send(datagram) {
+            // The refusal is that of an earlier datagram. This one was not sent.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                self.refused(id, now);
+                self.continue_flow(client, datagram, now)
+            }
+            Ok(()) | Err(_) => {
+                flow.first = None;
+                true
+            }
+        }
+    }
+
+    fn open_flow(
+        &mut self,
+        client: Client,
+        datagram: &[u8],
+        refused: Vec<EndpointKey>,
+        now: Instant,
+    ) {
+        let port = Arc::clone(&client.published.gate.port);
+        let has_tries = refused.len() < usize::from(MAX_TRIES);
+        let source = || Some(client.ends.client.ip());
+        let Some(lease) = has_tries.then(|| port.choose(&refused, source)).flatten() else {
+            return port.count_unserved();
+        };
+        let room = &self.shared.room;
+        self.flows.make_room(MAX_FLOWS.min(room.limit() / 4));
+        let Some(permit) = room.take() else {
+            return port.count_refused();
+        };
+        let socket = match self.connect(&lease) {
+            Ok(socket) => socket,
+            Err(error) => {
+                tracing::debug!(port = %port.listen(), %error, "cannot open a flow");
+                lease.count_failure();
+                return port.count_unserved();
+            }
+        };
+        lease.count_connected();
+        let flow = Flow {
+            client,
+            socket,
+            lease,
+            first: (datagram.len() <= MAX_KEPT).then(|| (datagram.to_vec(), refused)),
+            _permit: permit,
+        };
+        // A refusal comes later, as an error of the socket.
+        let _ = flow.send(datagram);
+        let key = (flow.client.published.id, flow.client.ends);
+        let (id, is_parting) = (self.flows.next_id(), self.published.is_empty());
+        self.flows.insert(key, flow, now);
+        if is_parting {
+            self.flows.retire(id);
+        }
+    }
+
+    /// Opens the socket of the next flow.
+    fn connect(&self, lease: &Lease) -> io::Result<UdpSocket> {
+        let socket = socket::connect(lease.endpoint().address)?;
+        self.watch(&socket, self.flows.next_id())?;
+        Ok(socket)
+    }
+
+    fn pass_answers(&mut self, id: FlowId, buffer: &mut [u8], now: Instant) {
+        let Some(flow) = self.flows.touch(id, now) else {
+            return;
+        };
+        for _ in 0..BATCH {
+            match flow.socket.recv(buffer) {
+                Ok(length) => flow.answer(&buffer[..length]),
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                    return self.refused(id, now);
+                }
+                // Other ICMP errors are transient, and the probes notice a lost host.
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Ends a flow whose endpoint does not listen, and gives its only datagram to another endpoint.
+    fn refused(&mut self, id: FlowId, now: Instant) {
+        let Some(flow) = self.flows.remove(id) else {
+            return;
+        };
+        let key = flow.lease.endpoint().key;
+        flow.lease.count_failure();
+        self.eject(&flow.client.published.gate.port, key);
+        if let Some((datagram, mut refused)) = flow.first {
+            refused.push(key);
+            self.open_flow(flow.client, &datagram, refused, now);
+        }
+    }
+
+    /// Ejects an endpoint for a while. No probe fits every protocol, so the next clients find out whether it listens.
+    fn eject(&self, port: &Arc<Port>, key: EndpointKey) {
+        let Some(target) = port.observe(key, Outcome::Refused, "port unreachable") else {
+            return;
+        };
+        let (port, pause) = (Arc::clone(port), self.shared.timeouts.probe_max);
+        self.shared.runtime.spawn(async move {
+            tokio::time::sleep(pause).await;
+            port.readmit(&target);
+        });
+    }
+
+    fn watch(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+        let token = EventData::new_u64(token);
+        Ok(epoll::add(&self.epoll, socket, token, EventFlags::IN)?)
+    }
+
+    /// Stops reading from some published sockets, and returns their ids.
+    fn unwatch(&mut self, is_closed: impl Fn(u32) -> bool) -> Vec<u32> {
+        let closed = self.published.extract_if(|id, _| is_closed(*id));
+        closed
+            .map(|(id, published)| {
+                // Closing is not enough, because the daemon has a duplicate. The call fails only for unknown sockets.
+                let _ = epoll::delete(&self.epoll, &published.socket);
+                id
+            })
+            .collect()
+    }
+}
+
+impl Flow {
+    fn send(&self, datagram: &[u8]) -> io::Result<()> {
+        let sent = self.socket.send(datagram)?;
+        self.lease.count_moved(Moved {
+            to_endpoint: sent as u64,
+            to_client: 0,
+        });
+        Ok(())
+    }
+
+    fn answer(&mut self, datagram: &[u8]) {
+        self.first = None;
+        if let Some(host) = self.lease.endpoint().host() {
+            host.note_answer();
+        }
+        let Client { published, ends } = &self.client;
+        if socket::answer(&published.socket, datagram, *ends).is_ok() {
+            self.lease.count_moved(Moved {
+                to_endpoint: 0,
+                to_client: datagram.len() as u64,
+            });
+        }
+    }
+}
