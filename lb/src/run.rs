@@ -223,16 +223,20 @@ impl Running {
                 None => std::future::pending().await,
             }
         };
+        let drained = async {
+            self.until_drained(terminate).await;
+            // Before the control socket closes: the daemon may then remove the log, and a line would create it again.
+            tracing::info!("the balancer ends");
+        };
         tokio::select! {
             // Cancelled at the end of this block, which also removes the socket's file.
             () = serve => {}
-            () = self.until_drained(terminate) => {}
+            () = drained => {}
         }
         self.shared.abort.cancel();
         self.workers.end().await;
         self.shared.tasks.close();
         self.shared.tasks.wait().await;
-        tracing::info!("balancer ended");
     }
 
     async fn until_drained(&self, terminate: &mut Signal) {
