@@ -212,10 +212,9 @@ async fn a_successor_takes_over_tcp_and_udp_of_one_port() {
     client.send(b"1").await.unwrap();
     let (_, flow) = soon("the datagram", receive(&server)).await;
 
-    let mut keeper = Keeper::new();
+    let (mut keeper, mut events) = (Keeper::new(), old.events().await);
     let new = succeed(&mut old, &mut keeper, &table).await;
     assert_eq!(keeper.len(), 2);
-    let mut events = old.events().await;
     old.client.retire(Duration::from_secs(20)).await.unwrap();
     event(&mut events, |event| *event == Event::ShuttingDown).await;
     server.send_to(b"late", flow).await.unwrap();

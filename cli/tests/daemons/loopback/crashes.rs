@@ -146,7 +146,8 @@ fn a_node_that_has_stopped_everything_but_cannot_remove_its_files_leaves_at_the_
         // The first step of the removal renames the record to this path.
         let obstacle = cluster.data(1).join("node.json.removed");
         std::fs::create_dir(&obstacle).unwrap();
-        cluster.refused(1, &["leave"], "node.json");
+        let error = cluster.fails(1, 1, &["leave"]);
+        assert!(error.contains("cannot remove"), "{error}");
         no_process_is_left(&cluster);
 
         std::fs::remove_dir(obstacle).unwrap();
