@@ -86,7 +86,8 @@ fn terminals_have_the_users_size(host: &Host, task: &str) -> Result<()> {
     let shown = in_terminal(host, &format!("{line} 31"))?;
     ensure!(shown.contains("31 97\r\n"), "{shown:?}");
     ensure!(shown.contains(" icanon"), "still in raw mode: {shown:?}");
-    let later = "(sleep 1; stty -F /dev/tty rows 40 cols 100) &";
+    // stty sets the values one after the other, and the program waits for the rows.
+    let later = "(sleep 1; stty -F /dev/tty cols 100 rows 40) &";
     let shown = in_terminal(host, &format!("{later} {line} 40"))?;
     ensure!(shown.contains("40 100\r\n"), "not resized: {shown:?}");
     let refused = host.swarmlet(&["exec", "-it", task, PEER, "size", "1"])?;
