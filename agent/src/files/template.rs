@@ -24,6 +24,14 @@ pub(super) fn fill(
 ) -> Result<Content, RuntimeError> {
     let rejected =
         |reason: String| RuntimeError::Rejected(format!("{kind} {}: {reason}", file.name));
+    let other = |kind, target: &str| {
+        let missing = || {
+            rejected(format!(
+                "the service has no {kind} with the target {target}"
+            ))
+        };
+        find(files, kind, target).ok_or_else(missing)
+    };
     let mut filled = Vec::new();
     for part in file_template(&content.0).map_err(|error| rejected(error.to_string()))? {
         match part {
@@ -34,14 +42,8 @@ pub(super) fn fill(
             FilePart::Variable(name) => {
                 filled.extend(expand(variable(task, &name), scope, task)?.as_bytes())
             }
-            FilePart::File(kind, target) => {
-                let missing = || {
-                    rejected(format!(
-                        "the service has no {kind} with the target {target}"
-                    ))
-                };
-                filled.extend(&find(files, kind, &target).ok_or_else(missing)?.0);
-            }
+            FilePart::Secret(target) => filled.extend(&other(FileKind::Secret, &target)?.0),
+            FilePart::Config(target) => filled.extend(&other(FileKind::Config, &target)?.0),
         }
         if filled.len() > MAX_BYTES {
             return Err(rejected(format!(

@@ -94,7 +94,7 @@ pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
             .collect();
         for node in &mut others {
             node.port_problems
-                .retain(|problem| published.iter().any(|port| port.is_affected_by(problem)));
+                .retain(|problem| published.iter().any(|port| problem.concerns(port)));
         }
         warn_of_ports(others.iter());
         for service in &services {

@@ -186,7 +186,7 @@ fn port_problem(task: &Task, node: &Node) -> Option<String> {
     }
     node.port_problems
         .iter()
-        .find(|problem| task.ports.iter().any(|port| port.is_affected_by(problem)))
+        .find(|problem| task.ports.iter().any(|port| problem.concerns(port)))
         .map(|problem| {
             format!(
                 "port {}/{}: {}",

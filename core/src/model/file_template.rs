@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 
-use super::file::FileKind;
 use super::template::{Part, action, quoted};
 
 /// A part of a template.
@@ -15,8 +14,10 @@ pub enum FilePart<'a> {
     Plain(Part<'a>),
     /// `{{env "NAME"}}`: a variable of the service.
     Variable(Cow<'a, str>),
-    /// `{{secret "TARGET"}}` or `{{config "TARGET"}}`: the content of another file of the container.
-    File(FileKind, Cow<'a, str>),
+    /// `{{secret "TARGET"}}`: the content of a secret of the container.
+    Secret(Cow<'a, str>),
+    /// `{{config "TARGET"}}`: the content of a config of the container.
+    Config(Cow<'a, str>),
 }
 
 /// The error for a content that is not a template.
@@ -62,8 +63,8 @@ fn call(inner: &str) -> Option<(FilePart<'_>, &str)> {
     let (argument, rest) = quoted(rest.trim_start())?;
     let part = match function {
         "env" => FilePart::Variable(argument),
-        "secret" => FilePart::File(FileKind::Secret, argument),
-        "config" => FilePart::File(FileKind::Config, argument),
+        "secret" => FilePart::Secret(argument),
+        "config" => FilePart::Config(argument),
         _ => return None,
     };
     Some((part, rest.trim_start().strip_prefix("}}")?))
@@ -83,8 +84,8 @@ mod tests {
         let expected = [
             text("a"),
             FilePart::Variable("A".into()),
-            FilePart::File(FileKind::Secret, "b".into()),
-            FilePart::File(FileKind::Config, "c".into()),
+            FilePart::Secret("b".into()),
+            FilePart::Config("c".into()),
             FilePart::Plain(Part::Placeholder(Placeholder::TaskSlot)),
             text("z"),
         ];

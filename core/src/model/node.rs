@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::cidr::Cidr;
 use super::id::NodeId;
 use super::lifecycle::Lifecycle;
-use super::ports::Protocol;
+use super::ports::{PortMode, PortSpec, Protocol};
 use super::problem::Problem;
 use super::resources::Resources;
 use super::time::{Timestamp, Version};
@@ -296,6 +296,13 @@ pub struct PortProblem {
 impl PortProblem {
     /// The maximum length of a reason in bytes. Errors of the system have a few dozen bytes.
     pub const MAX_REASON_BYTES: usize = 256;
+
+    /// Whether a service publishes this port through the balancers.
+    #[must_use]
+    pub fn concerns(&self, port: &PortSpec) -> bool {
+        port.mode == PortMode::Ingress
+            && (port.published, port.protocol) == (self.port, self.protocol)
+    }
 }
 
 #[cfg(test)]

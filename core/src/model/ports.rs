@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::cidr::Cidr;
-use super::node::PortProblem;
 use super::tls::PortTls;
 
 /// Transport protocol of a port.
@@ -109,13 +108,6 @@ pub(crate) enum Conflict<'a> {
 impl PortSpec {
     /// Docker's range for published ports that are assigned automatically.
     pub const AUTOMATIC: RangeInclusive<u16> = 30_000..=32_767;
-
-    /// Whether a problem of a node's balancer concerns this port.
-    #[must_use]
-    pub fn is_affected_by(&self, problem: &PortProblem) -> bool {
-        self.mode == PortMode::Ingress
-            && (self.published, self.protocol) == (problem.port, problem.protocol)
-    }
 
     pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
         let same_number = self.published != 0
