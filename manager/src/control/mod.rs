@@ -15,6 +15,7 @@ mod plan;
 mod ports;
 pub(crate) mod resolve;
 mod services;
+mod specs;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -28,14 +29,13 @@ use tonic::{Request, Response, Status};
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    NetworkId, NodeSpec, Role, Service, ServiceId, ServiceSpec, Task, UpdateStatus, Version,
+    NetworkId, NodeSpec, Role, Service, ServiceId, Task, UpdateStatus, Version,
 };
 use swarmlet_core::rebalance;
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::control_server::Control;
-use swarmlet_proto::v1::update_service_request::Change;
 
 use crate::ca::secret;
 use crate::forward::MayBeStale;
@@ -103,55 +103,6 @@ impl ControlService {
                 result => return Ok((result?, told)),
             }
         }
-    }
-
-    /// Asks the registries about the images of a service that is about to change.
-    async fn images(
-        &self,
-        state: &State,
-        request: &mut v1::UpdateServiceRequest,
-    ) -> Result<Images, Status> {
-        let (Some(query), Some(change)) = (request.images.take(), &request.change) else {
-            return Ok(Images::default());
-        };
-        let before = &resolve::service(state, &request.id)?.spec;
-        let spec = services::changed(state, self.features, before, change)?;
-        let replaced = matches!(change, Change::Spec(_)).then_some(before);
-        Ok(Images::resolve(&self.resolve_image, query, &spec, replaced).await)
-    }
-
-    /// The specification of a new service, with warnings about its images, volumes and ports.
-    async fn new_service(
-        &self,
-        state: &State,
-        request: v1::CreateServiceRequest,
-    ) -> Result<(ServiceSpec, Vec<String>), Status> {
-        let spec = required(request.spec, "spec")?.try_into()?;
-        let mut spec = services::validated(state, self.features, None, spec)?;
-        let images = match request.images {
-            Some(query) => Images::resolve(&self.resolve_image, query, &spec, None).await,
-            None => Images::default(),
-        };
-        images.set(&mut spec);
-        let mut warnings = images.warnings;
-        warnings.extend(volumes::warning(state, &spec));
-        warnings.extend(ports::warnings(state, &spec));
-        Ok((spec, warnings))
-    }
-
-    /// The service that a request names, and its new specification.
-    fn changed_service<'a>(
-        &self,
-        state: &'a State,
-        request: &v1::UpdateServiceRequest,
-        images: &Images,
-    ) -> Result<(&'a Service, ServiceSpec), Status> {
-        let service = resolve::service(state, &request.id)?;
-        let change = request.change.as_ref();
-        let change = change.ok_or_else(|| Status::invalid_argument("the request has no change"))?;
-        let mut spec = services::changed(state, self.features, &service.spec, change)?;
-        images.set(&mut spec);
-        Ok((service, spec))
     }
 }
 
