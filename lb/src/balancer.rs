@@ -368,7 +368,7 @@ impl Balancer {
         self.tell_errors();
     }
 
-    /// Makes every engine listen on exactly the bound sockets. Once this returns,
+    /// Makes the engines and the thread for UDP listen on exactly the bound sockets. Once this returns,
     /// sockets that are no longer bound are closed, and no engine will act on a
     /// choice that was made before the present table.
     async fn publish(&self) {

@@ -109,6 +109,12 @@ impl PortSpec {
     /// Docker's range for published ports that are assigned automatically.
     pub const AUTOMATIC: RangeInclusive<u16> = 30_000..=32_767;
 
+    /// Whether the balancers forward datagrams to it.
+    #[must_use]
+    pub fn is_ingress_udp(&self) -> bool {
+        (self.protocol, self.mode) == (Protocol::Udp, PortMode::Ingress)
+    }
+
     pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
         let same_number = self.published != 0
             && (self.published, self.protocol) == (other.published, other.protocol);

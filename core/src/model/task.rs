@@ -126,9 +126,8 @@ impl Task {
 
     /// The ports of its container that get datagrams from the balancers.
     pub fn udp_targets(&self) -> impl Iterator<Item = u16> {
-        let is_udp =
-            |port: &&PortSpec| (port.protocol, port.mode) == (Protocol::Udp, PortMode::Ingress);
-        self.ports.iter().filter(is_udp).map(|port| port.target)
+        let udp = self.ports.iter().filter(|port| port.is_ingress_udp());
+        udp.map(|port| port.target)
     }
 
     /// Whether its container has opened a port. Only the [UDP targets](Self::udp_targets) are known for UDP.

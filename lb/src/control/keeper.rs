@@ -82,7 +82,7 @@ impl Keeper {
             let is_last = sockets.len() < MAX_PER_FRAME;
             for (label, socket) in sockets {
                 newest = newest.max(label.id);
-                let protocol = protocol_of(&socket).unwrap_or_default();
+                let protocol = protocol_of(&socket).map_err(ClientError::Io)?;
                 let held = Held {
                     listen: ListenAddress {
                         port: label.address.port(),

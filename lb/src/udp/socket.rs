@@ -36,11 +36,7 @@ struct Control([u8; 64]);
 
 /// Binds a published socket. Without `SO_REUSEADDR`, which would let two programs share a UDP port.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::DGRAM.nonblocking(),
-        None,
-    )?;
+    let socket = open(address)?;
     socket.set_recv_buffer_size(RECEIVE_BUFFER)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
@@ -61,13 +57,17 @@ pub(crate) fn report_local_address(socket: &OwnedFd, address: SocketAddr) -> io:
 
 /// Opens the socket of a flow. It is connected, so it receives only the endpoint's datagrams, and its ICMP errors.
 pub(super) fn connect(endpoint: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(
-        Domain::for_address(endpoint),
-        Type::DGRAM.nonblocking(),
-        None,
-    )?;
+    let socket = open(endpoint)?;
     socket.connect(&endpoint.into())?;
     Ok(socket.into())
+}
+
+fn open(family_of: SocketAddr) -> io::Result<Socket> {
+    Socket::new(
+        Domain::for_address(family_of),
+        Type::DGRAM.nonblocking(),
+        None,
+    )
 }
 
 /// Receives a client's datagram from a published socket, and returns its length. Returns `None` for a broadcast or a

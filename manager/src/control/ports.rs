@@ -1,6 +1,6 @@
 //! Warnings about published ports.
 
-use swarmlet_core::model::{PortMode, PortSpec, Protocol, ServiceSpec};
+use swarmlet_core::model::{PortSpec, ServiceSpec};
 use swarmlet_core::state::State;
 
 use super::certificates;
@@ -13,11 +13,8 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 
 /// Names the firewall rule that the cluster's first UDP port needs. No probe notices that the rule is missing.
 fn first_udp_port(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let is_udp =
-        |port: &&PortSpec| (port.protocol, port.mode) == (Protocol::Udp, PortMode::Ingress);
-    spec.ports.iter().find(is_udp)?;
-    let mut published = state.services().flat_map(|service| &service.spec.ports);
-    if published.find(is_udp).is_some() {
+    let has_udp = |spec: &ServiceSpec| spec.ports.iter().any(PortSpec::is_ingress_udp);
+    if !has_udp(spec) || state.services().any(|service| has_udp(&service.spec)) {
         return None;
     }
     // A single node sends nothing to other hosts.

@@ -42,7 +42,7 @@ impl Entry {
 
     /// Returns the container whose open ports are read, if other containers can reach it.
     pub(in crate::worker) fn to_read(&self) -> Option<Subject> {
-        let container = self.container.as_ref().filter(|found| found.is_running())?;
+        let container = self.container.as_ref()?;
         let status = self.status.container.as_ref();
         let status =
             status.filter(|status| (&status.id, status.pid) == (&container.id, container.pid))?;
@@ -66,7 +66,7 @@ impl Entry {
             .task
             .as_ref()
             .is_some_and(|task| !task.networks.is_empty());
-        has_networks && container.pid != 0
+        has_networks && container.is_running() && container.pid != 0
     }
 
     /// Records the open ports of a container.

@@ -123,16 +123,12 @@ impl Entry {
         }
         let ejected = self.is_ejected();
         let before = self.status.container.take();
-        let (listening, unbound) = match before {
-            _ if !container.is_running() => Default::default(),
-            Some(before) if before.id == container.id && before.pid == container.pid => {
-                (before.listening, before.unbound)
-            }
-            Some(before) if before.id == container.id => {
-                (before.listening, self.udp_to_await(&container))
-            }
-            _ => (Vec::new(), self.udp_to_await(&container)),
+        let before = before.filter(|before| before.id == container.id && container.is_running());
+        let unbound = match &before {
+            Some(before) if before.pid == container.pid => before.unbound.clone(),
+            _ => self.udp_to_await(&container),
         };
+        let listening = before.map_or_else(Vec::new, |before| before.listening);
         self.status.container = Some(ContainerStatus {
             id: container.id.clone(),
             pid: container.pid,
