@@ -95,6 +95,56 @@ fn every_field_comes_back_as_it_was_written() {
     assert_eq!(native(&update(&spec, &every_field())), native(&spec));
 }
 
+/// These fields exclude others of `every_field`.
+#[test]
+fn the_numbers_of_a_job_and_a_seccomp_profile_come_back() {
+    let mode = json!({"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 5}});
+    // {"defaultAction":"SCMP_ACT_ALLOW"}
+    let profile = "eyJkZWZhdWx0QWN0aW9uIjoiU0NNUF9BQ1RfQUxMT1cifQ==";
+    let seccomp = json!({"Mode": "custom", "Profile": profile});
+    let mut json = plain();
+    json["Mode"] = mode.clone();
+    json["TaskTemplate"]["containerspec"]["Privileges"] = json!({"Seccomp": seccomp});
+    let created = create(&json);
+    for spec in [native(&created), created] {
+        let shown = read(&spec);
+        let privileges = &shown["TaskTemplate"]["ContainerSpec"]["Privileges"];
+        assert_eq!((&shown["Mode"], &privileges["Seccomp"]), (&mode, &seccomp));
+        assert_eq!(native(&update(&spec, &shown)), native(&spec));
+    }
+}
+
+#[test]
+fn unsupported_settings_of_a_container_are_named() {
+    let bind =
+        |options| json!([{"Type": "bind", "Source": "/a", "Target": "/a", "BindOptions": options}]);
+    let image = json!([{"Target": "/a", "ImageOptions": {"Subpath": "a"}}]);
+    let credentials = json!({"CredentialSpec": {"File": "a"}});
+    for (key, value, name, is_refused) in [
+        ("Privileges", credentials, "CredentialSpec", true),
+        ("Mounts", image, "ImageOptions", true),
+        (
+            "Mounts",
+            bind(json!({"ReadOnlyForceRecursive": true})),
+            "ReadOnlyForceRecursive",
+            true,
+        ),
+        (
+            "Mounts",
+            bind(json!({"ReadOnlyNonRecursive": true})),
+            "ReadOnlyNonRecursive",
+            false,
+        ),
+    ] {
+        let mut json = plain();
+        json["TaskTemplate"]["containerspec"][key] = value;
+        let written = write(None, &json, 51);
+        assert_eq!(written.is_err(), is_refused, "{name}");
+        let told = written.map_or_else(|error| error.to_string(), |(_, warnings)| warnings);
+        assert!(told.contains(name), "{told}");
+    }
+}
+
 #[test]
 fn every_field_is_shown_without_the_stored_json_and_can_be_set_by_an_update() {
     let spec = native(&create(&every_field()));
