@@ -1,6 +1,6 @@
-//! Attackers that hold on to what they get, and good clients beside them.
+//! Attackers that hold on to what they get, and good clients at the same time.
 //!
-//! There are two balancers, each in a process of its own: one is besieged, the
+//! There are two balancers, each in a separate process: one is besieged, the
 //! other is not, and good clients ask them in turn. What the machine does
 //! meanwhile hits both alike, so that their ratio is the siege's.
 

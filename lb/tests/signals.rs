@@ -1,5 +1,4 @@
-//! SIGTERM, which reaches the whole process, hence a binary and a single test
-//! of its own.
+//! SIGTERM. The signal reaches the whole process, so this program has a single test.
 
 #![allow(
     clippy::unwrap_used,

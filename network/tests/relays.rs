@@ -1,4 +1,4 @@
-//! Two relays with real sockets and certificates, each in a balancer of its own.
+//! Two relays with real sockets and certificates, each in a separate balancer.
 //!
 //! All addresses of 127/8 belong to this machine, so containers are plain sockets with addresses of
 //! such a range. The kernel hands no connections over here: the relay inherits a socket that listens

@@ -1,4 +1,4 @@
-//! `swarmlet lb --config`: the balancer as a program of its own.
+//! `swarmlet lb --config`: the balancer as a stand-alone program.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Nodes on 127.0.0.1, .2, .3, each with a directory of its own. Everything that a test left
+//! Nodes on 127.0.0.1, .2, .3, each with a separate directory. Everything that a test left
 //! running is ended when its cluster is dropped.
 
 use std::io::{Read, Write};

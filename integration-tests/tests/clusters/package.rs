@@ -1,4 +1,4 @@
-//! Installing: the Debian package and `swarmlet install`, on a machine of its own with a real
+//! Installing: the Debian package and `swarmlet install`, on a separate machine with a real
 //! dpkg and a real engine. Needs root.
 //!
 //! [`boot`] has systemd itself at work: a boot, its filters, and its restart of a daemon that

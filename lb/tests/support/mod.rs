@@ -1,6 +1,6 @@
 //! A separate balancer for each test, and its endpoints.
 //!
-//! Each test process uses a loopback address of its own (127.0.0.0/8 is all
+//! Each test process uses a separate loopback address (127.0.0.0/8 is all
 //! loopback), so that published ports can be fixed numbers and no connection of
 //! another test can have taken them.
 

@@ -1,4 +1,4 @@
-//! A balancer in a process of its own, for what is counted by process:
+//! A balancer in a separate process, for what is counted by process:
 //! descriptors, memory, limits.
 //!
 //! It is the test's own binary, started once more with one test to run, which

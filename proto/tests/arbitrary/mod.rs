@@ -1,4 +1,4 @@
-//! Random values of every type of the model, each field of its own.
+//! Random values of every type of the model, with independent fields.
 
 mod check;
 pub(crate) mod commands;

@@ -1,6 +1,6 @@
 //! A host is lost, and comes back.
 //!
-//! What is measured beside the tasks: how long the other hosts' balancers still choose the lost
+//! The tests also measure how long the other hosts' balancers still choose the lost
 //! endpoints, and that their clients see nothing of it.
 
 use std::{

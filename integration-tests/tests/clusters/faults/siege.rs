@@ -1,5 +1,5 @@
 //! A stand-alone balancer that is flooded with SYN, and one whose peers vanish without
-//! a word. Each is on a loopback of its own; a peer that has vanished is an address whose
+//! a word. Each is on a separate loopback; a peer that has vanished is an address whose
 //! packets are dropped in both directions.
 
 use std::{

@@ -1,5 +1,5 @@
 //! A machine that boots: this machine's own system behind an overlay, with systemd as its first
-//! process, in namespaces and a control group of its own. It has a host's network and engine.
+//! process, in separate namespaces and a separate control group. It has a host's network and engine.
 
 use std::{env, fs, path::Path, time::Duration};
 

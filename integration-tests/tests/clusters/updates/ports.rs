@@ -1,4 +1,4 @@
-//! Ports come and go beside one that stays.
+//! Ports come and go while another one stays.
 
 use anyhow::ensure;
 use swarmlet_integration_tests::wait_until;
