@@ -1,5 +1,5 @@
 //! Everything that the container network needs in the kernel: routes, policy rules, the program
-//! that steers connections, and one rule of the firewall.
+//! that steers connections, and rules of the firewall.
 //!
 //! The daemon owns these objects, and they outlive it: containers stay connected while it is
 //! replaced. A thread compares them with the kernel once a second and restores what other programs
@@ -165,6 +165,7 @@ impl Kernel {
             has_ranges: false,
             has_ports: false,
             failure: None,
+            bridges: Vec::new(),
             firewall_checked: None,
         };
         let (requests, received) = mpsc::channel();
@@ -261,6 +262,8 @@ struct Owner {
     has_ports: bool,
     /// The last failure to restore something. Each one is logged once.
     failure: Option<String>,
+    /// The names of the wanted bridges.
+    bridges: Vec<String>,
     firewall_checked: Option<Instant>,
 }
 
@@ -308,7 +311,9 @@ impl Owner {
         for object in &self.inventory.current {
             self.create(object)?;
         }
-        if self.firewall_checked.is_none() && !wanted.bridges.is_empty() {
+        let is_first = self.bridges.is_empty() && !wanted.bridges.is_empty();
+        self.bridges = Vec::from_iter(wanted.bridges.iter().map(|bridge| bridge.name.clone()));
+        if is_first {
             self.check_firewall();
         }
         self.replace_others()?;
@@ -340,7 +345,7 @@ impl Owner {
 
     fn remove(mut self) -> Result<(), KernelError> {
         self.retain(&BTreeSet::new())?;
-        firewall::restore().map_err(KernelError::system("remove the rule of iptables"))?;
+        firewall::accept(&[]).map_err(KernelError::system("remove the rules of iptables"))?;
         Ok(self.steering.detach()?)
     }
 
@@ -384,10 +389,10 @@ impl Owner {
     }
 
     fn check_firewall(&mut self) {
-        match firewall::accept() {
-            Ok(false) => {}
-            Ok(true) => tracing::info!("iptables accepts connections of containers to services"),
-            Err(error) => tracing::warn!(%error, "cannot look at the rules of iptables"),
+        match firewall::accept(&self.bridges) {
+            Ok(added) if added.is_empty() => {}
+            Ok(added) => tracing::info!(?added, "iptables accepts connections of containers"),
+            Err(error) => tracing::warn!(%error, "cannot update the rules of iptables"),
         }
         self.firewall_checked = Some(Instant::now());
     }
@@ -402,7 +407,7 @@ pub fn installed(file_system: &Path) -> Result<Vec<String>, KernelError> {
     let objects = Netlink::open()
         .and_then(|netlink| netlink.list())
         .map_err(KernelError::system("list routes and rules"))?;
-    let rule = firewall::installed().map_err(KernelError::system("list the rules of iptables"))?;
+    let rules = firewall::installed().map_err(KernelError::system("list the rules of iptables"))?;
     let programs = Steering::pinned(file_system)?;
     let (own, objects): (Vec<_>, Vec<_>) = objects
         .iter()
@@ -412,11 +417,11 @@ pub fn installed(file_system: &Path) -> Result<Vec<String>, KernelError> {
         format!("route throw ADDRESS table {TABLE}, for each container of this host ({number})")
     });
     let objects = objects.iter().map(ToString::to_string).chain(own);
-    let rule = rule.map(|rule| format!("iptables INPUT {rule}"));
+    let rules = rules.iter().map(|rule| format!("iptables {rule}"));
     let programs = programs
         .iter()
         .map(|pin| format!("BPF program {}", pin.display()));
-    Ok(objects.chain(rule).chain(programs).collect())
+    Ok(objects.chain(rules).chain(programs).collect())
 }
 
 /// Containers ask for the address of a service by ARP, and the host must answer.

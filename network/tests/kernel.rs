@@ -14,6 +14,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,7 +23,7 @@ use socket2::{Domain, Socket, Type};
 use swarmlet_bpf::{Open, Protocol};
 use swarmlet_network::kernel::{Kernel, KernelError, installed};
 
-use host::{inside, on_host, wanted};
+use host::{begin_inside, inside, on_host, wanted};
 use isolated::run;
 
 /// Refused connections are not answered without a relay, so this is how long they take.
@@ -95,16 +97,14 @@ async fn started(directory: &Path) -> Kernel {
 
 /// All routes and rules for containers, as `ip` shows them. Their order has no meaning.
 fn listed() -> BTreeSet<String> {
-    let list = |command: &str| {
-        let output = Command::new("ip")
-            .args(command.split(' '))
-            .output()
-            .unwrap();
-        let listed = String::from_utf8(output.stdout).unwrap();
-        listed.lines().map(str::to_owned).collect::<Vec<_>>()
-    };
-    let rules = list("rule list lookup 777").into_iter();
-    rules.chain(list("route list table 777")).collect()
+    let listed = output("ip rule list lookup 777") + &output("ip route list table 777");
+    listed.lines().map(str::to_owned).collect()
+}
+
+fn output(command: &str) -> String {
+    let (program, words) = command.split_once(' ').unwrap();
+    let output = Command::new(program).args(words.split(' ')).output();
+    String::from_utf8(output.unwrap().stdout).unwrap()
 }
 
 fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
@@ -193,6 +193,98 @@ fn firewall_that_drops_accepts_containers() {
     );
 }
 
+/// Docker sets the policy and loads the module that shows bridged packets to iptables.
+#[test]
+fn neighbours_are_reached_after_a_flush() {
+    on_host("neighbours_are_reached_after_a_flush", async |directory| {
+        run("iptables -P FORWARD DROP");
+        let kernel = started(directory).await;
+        let listener = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 5432)).unwrap();
+        answer("a2", inside("a2", listener));
+        ask("a1", NEIGHBOUR).unwrap();
+
+        let mut wanted = wanted();
+        wanted.bridges.pop();
+        kernel.set(wanted).await.unwrap();
+        run("iptables -F");
+        wait_until("the rule is restored", || ask("a1", NEIGHBOUR).is_ok());
+        ask("b1", NEIGHBOUR).unwrap_err();
+        let found = installed(directory).unwrap().join("\n");
+        assert!(!found.contains("swl-b"), "{found}");
+    });
+}
+
+/// Otherwise a machine on the host's link could take a container's address for one of this host.
+#[test]
+fn uplink_answers_no_arp_request_for_containers() {
+    on_host(
+        "uplink_answers_no_arp_request_for_containers",
+        async |directory| {
+            let _kernel = started(directory).await;
+            run("ip -n outside route add 10.208.0.0/20 dev eth0");
+            let is_answered = |to: SocketAddr| {
+                ask("outside", to).unwrap_err();
+                let known = output(&format!("ip -n outside neighbour show {}", to.ip()));
+                known.contains("lladdr")
+            };
+            assert!(is_answered(address(10, 99, 0, 1, 5432)));
+            assert!(!is_answered(SERVICE));
+            assert!(!is_answered(NEIGHBOUR));
+        },
+    );
+}
+
+/// These are the rules of `docker run -p 5432:80`.
+#[test]
+fn published_port_of_docker_captures_nothing() {
+    on_host(
+        "published_port_of_docker_captures_nothing",
+        async |directory| {
+            let _kernel = started(directory).await;
+            let listener = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)).unwrap();
+            answer("b1", inside("b1", listener));
+            run(
+                "iptables -t nat -A PREROUTING -m addrtype --dst-type LOCAL \
+                 -p tcp --dport 5432 -j DNAT --to-destination 10.208.16.20:80",
+            );
+            let said = ask("outside", address(10, 99, 0, 1, 5432)).unwrap();
+            assert!(said.starts_with("b1"), "{said}");
+            let said = ask("a1", SERVICE).unwrap();
+            assert!(said.starts_with("relay"), "{said}");
+        },
+    );
+}
+
+/// The routes make the addresses local. Without the program, the host's own listener would answer for a service.
+#[test]
+fn program_of_the_host_never_answers_for_a_service() {
+    on_host(
+        "program_of_the_host_never_answers_for_a_service",
+        async |directory| {
+            answer(
+                "host",
+                TcpListener::bind((Ipv4Addr::UNSPECIFIED, 5432)).unwrap(),
+            );
+            let is_over = Arc::new(AtomicBool::new(false));
+            let ends = Arc::clone(&is_over);
+            let client = begin_inside("a1", move || {
+                let attempts = (0..100_000).take_while(|_| !ends.load(Ordering::Relaxed));
+                let limit = Duration::from_millis(1);
+                attempts
+                    .filter(|_| TcpStream::connect_timeout(&SERVICE, limit).is_ok())
+                    .count()
+            });
+            for _ in 0..10 {
+                let kernel = Kernel::start(directory).unwrap();
+                kernel.set(wanted()).await.unwrap();
+                kernel.remove().await.unwrap();
+            }
+            is_over.store(true, Ordering::Relaxed);
+            assert_eq!(client.join().unwrap(), 0);
+        },
+    );
+}
+
 /// A daemon that is replaced or killed leaves everything in force, and the next one takes it over.
 #[test]
 fn next_daemon_continues() {
@@ -220,21 +312,19 @@ fn next_daemon_continues() {
 fn nothing_is_left_after_removal() {
     on_host("nothing_is_left_after_removal", async |directory| {
         run("iptables -P INPUT DROP");
+        run("iptables -P FORWARD DROP");
         let kernel = started(directory).await;
         let found = installed(directory).unwrap();
-        // A route and a rule for each network; those for containers; iptables; the program.
-        assert_eq!(found.len(), 7, "{found:?}");
+        // A route, a rule and one of iptables for each network; the routes of containers; INPUT; the program.
+        assert_eq!(found.len(), 9, "{found:?}");
         kernel.remove().await.unwrap();
         assert_eq!(installed(directory).unwrap(), [""; 0]);
         assert_eq!(listed(), BTreeSet::new());
         // Another node of this host can begin.
         let next = Kernel::start(directory).unwrap();
         next.remove().await.unwrap();
-        let rules = Command::new("iptables")
-            .args(["-S", "INPUT"])
-            .output()
-            .unwrap();
-        assert_eq!(rules.stdout, b"-P INPUT DROP\n");
+        let policies = "-P INPUT DROP\n-P FORWARD DROP\n-P OUTPUT ACCEPT\n";
+        assert_eq!(output("iptables -S"), policies);
         let pins = std::fs::read_dir(directory).unwrap();
         let names = pins.map(|entry| entry.unwrap().file_name());
         let left: Vec<_> = names

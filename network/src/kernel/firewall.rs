@@ -1,55 +1,77 @@
-//! The only rule that swarmlet adds to the host's firewall.
+//! The rules that swarmlet adds to the host's firewall, and only where it could drop packets of containers.
 //!
-//! Connections to services and to containers on other hosts arrive at the host itself. Where the
-//! INPUT chain drops what it does not know, as with ufw, it must accept them. Everything else that
-//! containers send to the host is left to the host's rules.
+//! - Connections to services and to containers on other hosts arrive at the host itself. Where the INPUT chain drops
+//!   what it does not know, as with ufw, it must accept them. The host's rules decide about all other packets that
+//!   containers send to the host.
+//! - Packets between two containers of one bridge pass the FORWARD chain. `iptables -F` removes Docker's rules for them
+//!   and keeps the policy DROP. Docker restores its rules only when it restarts.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::process::{Command, Output};
 
 /// Packets from the bridges of container networks, unless they are for an address of the host:
 /// steered addresses are not in the table `local`.
-const RULE: &str = "-i swl+ -m addrtype ! --dst-type LOCAL -j ACCEPT";
+const TO_RELAY: &str = "INPUT -i swl+ -m addrtype ! --dst-type LOCAL -j ACCEPT";
 
-/// Adds the rule if the host's rules could drop a packet and it is missing. Returns whether it was
-/// added.
-pub(super) fn accept() -> io::Result<bool> {
+/// The end of a rule for one bridge. The comment distinguishes it from Docker's rule.
+const WITHIN_BRIDGE: &str = "-m comment --comment swarmlet -j ACCEPT";
+
+/// Adds the rules that these bridges need, and removes all others of swarmlet. Returns the added rules.
+pub(super) fn accept(bridges: &[String]) -> io::Result<Vec<String>> {
     // Without iptables, ufw and Docker do not work either.
-    let Some(listed) = iptables("-S INPUT", "")? else {
-        return Ok(false);
+    let listed = iptables("-S", "")?.unwrap_or_default();
+    let (wanted, present) = (wanted(&listed, bridges), own(&listed));
+    let missing: Vec<String> = wanted.difference(&present).cloned().collect();
+    for rule in &missing {
+        // In FORWARD, the user's rules in the chain DOCKER-USER decide first.
+        iptables(if rule == TO_RELAY { "-I" } else { "-A" }, rule)?;
+    }
+    for rule in present.difference(&wanted) {
+        iptables("-D", rule)?;
+    }
+    Ok(missing)
+}
+
+/// The rules of swarmlet that exist.
+pub(super) fn installed() -> io::Result<BTreeSet<String>> {
+    Ok(own(&iptables("-S", "")?.unwrap_or_default()))
+}
+
+fn wanted(listed: &str, bridges: &[String]) -> BTreeSet<String> {
+    let has = |wanted: &str| listed.lines().any(|line| line == wanted);
+    let mut others = rules(listed).filter(|rule| *rule != TO_RELAY);
+    let mut wanted = BTreeSet::new();
+    if !bridges.is_empty()
+        && (has("-P INPUT DROP") || others.any(|rule| rule.starts_with("INPUT ")))
+    {
+        wanted.insert(TO_RELAY.to_owned());
+    }
+    if has("-P FORWARD DROP") {
+        let within = |bridge| format!("FORWARD -i {bridge} -o {bridge} {WITHIN_BRIDGE}");
+        wanted.extend(bridges.iter().map(within));
+    }
+    wanted
+}
+
+fn own(listed: &str) -> BTreeSet<String> {
+    let is_own = |rule: &&str| {
+        *rule == TO_RELAY || (rule.starts_with("FORWARD -i swl") && rule.ends_with(WITHIN_BRIDGE))
     };
-    let is_missing = is_missing(&listed);
-    if is_missing {
-        iptables("-I INPUT", RULE)?;
-    }
-    Ok(is_missing)
+    rules(listed).filter(is_own).map(str::to_owned).collect()
 }
 
-/// Removes the rule if it exists.
-pub(super) fn restore() -> io::Result<()> {
-    if installed()?.is_some() {
-        iptables("-D INPUT", RULE)?;
-    }
-    Ok(())
-}
-
-/// The rule, if it exists.
-pub(super) fn installed() -> io::Result<Option<&'static str>> {
-    let listed = iptables("-S INPUT", "")?.unwrap_or_default();
-    Ok(listed.contains(RULE).then_some(RULE))
-}
-
-/// Whether the chain contains anything that could drop packets of containers, and not the rule.
-fn is_missing(listed: &str) -> bool {
-    !listed.contains(RULE) && listed.trim() != "-P INPUT ACCEPT"
+/// The rules in the output of `iptables -S`. Each one starts with its chain.
+fn rules(listed: &str) -> impl Iterator<Item = &str> {
+    listed.lines().filter_map(|line| line.strip_prefix("-A "))
 }
 
 /// The output of iptables; `None` if the host has no such program.
 fn iptables(command: &str, rule: &str) -> io::Result<Option<String>> {
     let mut iptables = Command::new("iptables");
     // Other programs hold the lock for milliseconds.
-    iptables.args(["-w", "5"]);
-    iptables.args(command.split(' ').chain(rule.split_whitespace()));
+    iptables.args(["-w", "5", command]);
+    iptables.args(rule.split_whitespace());
     match iptables.output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
@@ -69,20 +91,35 @@ mod tests {
 
     use super::*;
 
+    const WITHIN: &str = "FORWARD -i swl-a -o swl-a -m comment --comment swarmlet -j ACCEPT";
+
+    fn wanted_for(listed: &str) -> Vec<String> {
+        Vec::from_iter(wanted(listed, &["swl-a".to_owned()]))
+    }
+
     #[test]
     fn rule_is_for_all_bridges() {
-        let (_, interfaces) = RULE.split_once("-i ").unwrap();
+        let (_, interfaces) = TO_RELAY.split_once("-i ").unwrap();
         let (prefix, _) = interfaces.split_once('+').unwrap();
         assert!(bridge::PREFIX.starts_with(prefix));
     }
 
     #[test]
     fn rule_is_added_only_where_packets_could_be_dropped() {
-        assert!(!is_missing("-P INPUT ACCEPT\n"));
-        assert!(is_missing("-P INPUT DROP\n"));
-        assert!(is_missing(
-            "-P INPUT ACCEPT\n-A INPUT -j ufw-before-input\n"
-        ));
-        assert!(!is_missing(&format!("-P INPUT DROP\n-A INPUT {RULE}\n")));
+        let open = "-P INPUT ACCEPT\n-P FORWARD ACCEPT\n-A FORWARD -j DOCKER-USER\n";
+        assert_eq!(wanted_for(open), [""; 0]);
+        assert_eq!(wanted_for(&format!("{open}-A {TO_RELAY}\n")), [""; 0]);
+        let ufw = format!("{open}-A INPUT -j ufw-before-input\n");
+        assert_eq!(wanted_for(&ufw), [TO_RELAY]);
+        assert_eq!(wanted_for("-P INPUT DROP\n"), [TO_RELAY]);
+        assert_eq!(wanted_for("-P FORWARD DROP\n"), [WITHIN]);
+        assert!(wanted("-P INPUT DROP\n-P FORWARD DROP\n", &[]).is_empty());
+    }
+
+    #[test]
+    fn rules_of_docker_are_never_removed() {
+        let listed =
+            format!("-A {TO_RELAY}\n-A FORWARD -i swl-a -o swl-a -j ACCEPT\n-A {WITHIN}\n");
+        assert_eq!(Vec::from_iter(own(&listed)), [WITHIN, TO_RELAY]);
     }
 }
