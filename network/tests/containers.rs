@@ -211,8 +211,12 @@ fn answer(container: &'static str) {
             udp.send_to(text.as_bytes(), client).unwrap();
         }
     });
-    let tcp = inside(container, || {
-        TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap()
+    answer_connections(container, PORT);
+}
+
+fn answer_connections(container: &'static str, port: u16) {
+    let tcp = inside(container, move || {
+        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap()
     });
     std::thread::spawn(move || {
         for client in tcp.incoming() {
@@ -283,6 +287,39 @@ fn containers_on_two_hosts_reach_each_other() {
                 assert_eq!(answer, format!("a2 10.208.0.200:{port} 10"));
                 let (answer, port) = send(SERVICE, 10).await;
                 assert_eq!(answer, format!("far 10.208.0.20:{port} 10"));
+            }
+        },
+    );
+}
+
+#[test]
+fn a_task_that_refuses_one_port_serves_its_others() {
+    on_host(
+        "a_task_that_refuses_one_port_serves_its_others",
+        async |directory| {
+            let second = create_second_host();
+            let authority = Authority::new();
+            let mut first = Node::start(directory, &authority, FIRST, wanted()).await;
+            let mut second = Node::start(directory, &authority, SECOND, second).await;
+            let mut table = table();
+            let db = &mut table.networks[0].services[0];
+            db.ports.push(PORT + 1);
+            for task in &mut db.tasks {
+                task.listening.push(PORT + 1);
+            }
+            first.apply(&table).await;
+            second.apply(&table).await;
+            answer("a2");
+            answer("far");
+            answer_connections("a2", PORT + 1);
+
+            for (port, expected) in [(PORT + 1, &["a2"][..]), (PORT, &["a2", "far"])] {
+                let mut reached = BTreeSet::new();
+                for _ in 0..6 {
+                    let answer = connect_from_a1((*SERVICE.ip(), port).into()).await;
+                    reached.extend(answer.split(' ').next().map(str::to_owned));
+                }
+                assert_eq!(Vec::from_iter(reached), expected, "port {port}");
             }
         },
     );

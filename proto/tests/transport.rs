@@ -155,6 +155,17 @@ async fn a_certificate_that_has_ended_tells_who_it_is_for_half_a_year() {
     who_am_i(off.channel(&other)).await.unwrap();
 }
 
+/// The library's default may change to P-384, which takes ten times as long.
+#[test]
+fn relays_agree_on_x25519() {
+    let authority = Authority::new();
+    let client = tls::relay_client_config(&authority.sign(&Leaf::of(1, Role::Worker))).unwrap();
+    let server = tls::relay_server_config(&authority.sign(&Leaf::of(2, Role::Worker))).unwrap();
+    for provider in [client.crypto_provider(), server.crypto_provider()] {
+        assert_eq!(provider.kx_groups[0].name(), rustls::NamedGroup::X25519);
+    }
+}
+
 #[tokio::test]
 async fn tls_1_2_is_refused() {
     let authority = Authority::new();

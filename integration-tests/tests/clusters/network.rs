@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swarmlet_integration_tests::{Host, Image, Output, Signal, sibling_binary, wait_until};
 
-use crate::cluster::{Cluster, LATER, SOON, text};
+use crate::cluster::{Cluster, LATER, SOON, check_refused, text};
 
 /// How long clients ask without a pause while something is replaced.
 const LOAD_SECONDS: &str = "8";
@@ -58,6 +58,24 @@ pub(crate) fn members(
     Ok((text(found, "VIP"), tasks.collect()))
 }
 
+/// Drops every packet between the hosts, except those of the two documented ports.
+fn open_only_two_ports(cluster: &Cluster) -> Result<()> {
+    let [one, two] = [&cluster.hosts[0], &cluster.hosts[1]];
+    for (host, other) in [(one, two), (two, one)] {
+        let from = format!(
+            "add rule ip swarmlet_faults two_ports ip saddr {}",
+            other.address()
+        );
+        let rules = format!(
+            "add table ip swarmlet_faults; \
+             add chain ip swarmlet_faults two_ports {{ type filter hook prerouting priority -300; }}; \
+             {from} tcp dport {{ 2374, 2377 }} accept; {from} tcp sport {{ 2374, 2377 }} accept; {from} drop"
+        );
+        host.run("nft", &[&rules])?.success()?;
+    }
+    Ok(())
+}
+
 /// A port is refused until a task listens on it. From then on, each accepted client is served.
 fn a_service_is_reached_by_name(cluster: &Cluster) -> Result<()> {
     let create = "--name db --constraint node.hostname==host2 peer hesitate 5432";
@@ -71,7 +89,8 @@ fn a_service_is_reached_by_name(cluster: &Cluster) -> Result<()> {
     refused(5432)?;
     peer(two, "db", &["listen"])?.success()?;
     peer(one, "web", &["wait", "db:5432"])?.success()?;
-    refused(5433)
+    refused(5433)?;
+    peer(one, "web", &["ask", "db:5432"])?.success().map(drop)
 }
 
 /// Each container sees the address of its client, whether it was reached by its own address or
@@ -149,7 +168,41 @@ fn a_service_joins_and_leaves_a_network(cluster: &Cluster) -> Result<()> {
         let shown = cluster.swarmlet(&["network", "inspect", "default"])?;
         Ok((!shown.contains("hidden") && ask()?.code != Some(0)).then_some(()))
     })?;
-    cluster.swarmlet(&["service", "rm", "hidden"]).map(drop)
+    Ok(())
+}
+
+/// The engine may remove a network without containers. Only `network rm` removes it from the cluster.
+fn a_network_lasts_until_it_is_removed(cluster: &Cluster) -> Result<()> {
+    let host = &cluster.hosts[0];
+    let remove = || host.swarmlet(&["network", "rm", "backend"]);
+    check_refused(&remove()?, 1, "hidden");
+    cluster.swarmlet(&["service", "rm", "hidden"])?;
+    let create = "--name hidden --network backend --constraint node.hostname==host1 --stop-grace-period 1s peer serve 80";
+    let has_network = || {
+        let listed = host.docker(&["network", "ls", "--format", "{{.Name}}"])?;
+        Ok::<_, anyhow::Error>(listed.success()?.contains("backend"))
+    };
+    cluster.create(&create.split_whitespace().collect::<Vec<_>>())?;
+    cluster.swarmlet(&["service", "scale", "hidden=0"])?;
+    wait_until(SOON, "a pruned network", || {
+        host.docker(&["system", "prune", "--force"])?.success()?;
+        Ok((!has_network()?).then_some(()))
+    })?;
+    cluster.swarmlet(&["service", "scale", "hidden=1"])?;
+    wait_until(SOON, "an answer within the network", || {
+        peer(host, "hidden", &["ask", "hidden:80"])?
+            .success()
+            .map(Some)
+    })?;
+    cluster.swarmlet(&["service", "rm", "hidden"])?;
+    wait_until(SOON, "the removal of the network", || {
+        remove()?.success().map(Some)
+    })?;
+    let listed = cluster.swarmlet(&["network", "ls"])?;
+    ensure!(!listed.contains("backend"), "{listed}");
+    wait_until(SOON, "an engine without the network", || {
+        Ok((!has_network()?).then_some(()))
+    })
 }
 
 /// Runs `work` while a container of each host asks the service on the second one.
@@ -191,7 +244,12 @@ fn clean_up_like_an_administrator(cluster: &Cluster) -> Result<()> {
             .success()?;
         host.run("iptables", &["-F"])?.success()?;
     }
-    Ok(())
+    // Only packets between containers of one host need a rule.
+    wait_until(LATER, "an answer of a task on the same host", || {
+        let said = peer(&cluster.hosts[1], "web", &["ask", "tasks.db:5432"])?;
+        said.success().map(Some)
+    })
+    .map(drop)
 }
 
 /// Without live-restore, the containers stop with their engine.
@@ -226,6 +284,8 @@ fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
         let left = host.run("ip", words)?.success()?;
         ensure!(!left.contains("777") && !left.contains("swl-"), "{left}");
     }
+    let rules = host.run("iptables", &["-S"])?.success()?;
+    ensure!(!rules.contains("swarmlet"), "{rules}");
     let holder = host.namespace().holder().as_raw_nonzero().to_string();
     let pins = fs::read_dir(Path::new("/proc").join(holder).join("root/sys/fs/bpf"))?;
     let left: Vec<_> = pins
@@ -247,6 +307,7 @@ fn containers_reach_each_other() {
     for host in cluster.hosts.iter() {
         host.import(&image).unwrap();
     }
+    open_only_two_ports(&cluster).unwrap();
     cluster.make_swarm(1).unwrap();
     let create = "--name web --mode global peer serve 80";
     cluster
@@ -256,6 +317,7 @@ fn containers_reach_each_other() {
     the_source_is_the_client(&cluster).unwrap();
     networks_are_separate(&cluster).unwrap();
     a_service_joins_and_leaves_a_network(&cluster).unwrap();
+    a_network_lasts_until_it_is_removed(&cluster).unwrap();
     stack::goes_from_deployment_to_removal(&cluster).unwrap();
     under_load(&cluster, "daemons and balancers replaced", || {
         replace_daemon_and_balancer(&cluster)

@@ -20,6 +20,11 @@ fn only_listed_roles_join_and_each_instance_once() {
     // A manager can repeat the command, as after a restore.
     fleet.ok(0, ONCE);
     check_failed(&fleet.run(0, "join --aws other"), "already part of a swarm");
+    // The host has no route to this block of the VPC.
+    check_failed(
+        &fleet.run(0, "network create --subnet 100.64.8.0/24 hiding"),
+        "100.64.0.0/16",
+    );
     assert!(
         fleet
             .run(0, "doctor")
