@@ -21,7 +21,8 @@ pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Service, S
 }
 
 pub(super) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Node, Status> {
-    if let Some(node) = rejoin::named(state.nodes(), text) {
+    let by_id = state.nodes().find(|node| node.id.as_str() == text);
+    if let Some(node) = by_id.or_else(|| rejoin::named(state.nodes(), text)) {
         return Ok(node);
     }
     let found = pick(

@@ -35,6 +35,8 @@ fn nodes_are_found_by_id_then_name_then_start_of_the_id() {
         node(3, "twin", NodeState::Ready, None),
         node(4, "twin", NodeState::Ready, None),
         node(u128::MAX, "far", NodeState::Ready, None),
+        // This name is the first node's identifier.
+        node(u128::MAX / 2, &full, NodeState::Ready, None),
     ];
     let state = State::restore(Version(1), None, nodes, Vec::new(), Vec::new(), Vec::new());
     let check = |text: &str, expected: Result<&str, &str>| {
