@@ -25,6 +25,18 @@ fn the_definition_is_sound() {
 }
 
 #[test]
+fn a_daemon_has_default_addresses() {
+    let Command::Host(host::HostCommand::Daemon(daemon)) =
+        command(&["daemon", "--listen-addr", "10.0.0.1"])
+    else {
+        panic!("not the command daemon");
+    };
+    let stored = daemon.flags.settings().unwrap().stored;
+    assert_eq!(stored.listen.to_string(), "10.0.0.1:2377");
+    assert_eq!(format!("{:?}", stored.ingress), "[0.0.0.0, ::]");
+}
+
+#[test]
 fn malformed_values_are_named() {
     for (line, expected) in [
         (

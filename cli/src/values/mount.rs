@@ -240,6 +240,11 @@ mod tests {
                  effect on Linux",
             ),
             (
+                "target=/n,image-subpath=a",
+                "swarmlet does not support image-subpath for mounts: put the files into the image \
+                 that the service runs",
+            ),
+            (
                 "type=tmpfs,target=/n,tmpfs-mode=9",
                 "invalid value for tmpfs-mode: 9: must be an octal number such as 1777",
             ),

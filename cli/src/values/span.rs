@@ -57,5 +57,6 @@ mod tests {
             assert_eq!(shown_duration(Duration::from_nanos(nanoseconds)), text);
             assert_eq!(duration(text), Ok(Duration::from_nanos(nanoseconds)));
         }
+        assert_eq!(duration("3us"), Ok(Duration::from_micros(3)));
     }
 }
