@@ -306,6 +306,21 @@ impl Host {
         ))
     }
 
+    /// Drops new TCP connections from a sender to these ports. Existing connections continue, as when a security group
+    /// is closed.
+    ///
+    /// # Errors
+    ///
+    /// If nft fails.
+    pub fn close_from(&self, sender: Ipv4Addr, ports: &str) -> Result<()> {
+        self.nft(&format!(
+            "add table ip {FAULTS}; \
+             add chain ip {FAULTS} closed {{ type filter hook prerouting priority -300; }}; \
+             add rule ip {FAULTS} closed ip saddr {sender} tcp dport {ports} \
+             tcp flags & (syn | ack) == syn drop"
+        ))
+    }
+
     /// Drops `of_100` of 100 packets from `senders`, chosen at random.
     ///
     /// # Errors

@@ -318,7 +318,12 @@ fn three_hosts_with_ssh_become_a_cluster() {
     obstacles_are_named(&cluster, &machines, &computer);
     make_cluster(&machines, &computer);
     use_cluster(&cluster, &computer).unwrap();
+    let mut agent = computer.use_agent_and_jump_host().unwrap();
+    cluster.hosts[2]
+        .close_from(computer::ADDRESS, "22")
+        .unwrap();
     change_hosts(&cluster, &machines, &computer).unwrap();
     remove_cluster(&machines, &computer).unwrap();
+    computer::interrupt(&mut agent).unwrap();
     machines.into_iter().try_for_each(Machine::remove).unwrap();
 }

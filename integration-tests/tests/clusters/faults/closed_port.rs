@@ -34,18 +34,9 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Clients that connect to a published port at the same moment.
 const CROWD: usize = 1_000;
 
-/// Drops what begins a TCP connection to `ports` of a host from another one. As where a security
-/// group is closed, connections that are there go on.
+/// Closes TCP ports of a host to another host.
 pub(crate) fn close(host: &Host, from: &Host, ports: &str) -> Result<()> {
-    let chain = format!("closed_{}", from.name());
-    let rules = format!(
-        "add table ip swarmlet_faults; \
-         add chain ip swarmlet_faults {chain} {{ type filter hook prerouting priority -300; }}; \
-         add rule ip swarmlet_faults {chain} ip saddr {} tcp dport {ports} \
-         tcp flags & (syn | ack) == syn drop",
-        from.address()
-    );
-    host.run("nft", &[&rules])?.success().map(drop)
+    host.close_from(from.address(), ports)
 }
 
 /// The text of the health page, with its status line.

@@ -11,7 +11,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::kill_process;
-use swarmlet_integration_tests::{Namespace, Output, Pid, Signal, swarmlet_binary};
+use swarmlet_integration_tests::{Namespace, Output, Pid, Signal, swarmlet_binary, wait_until};
+
+use crate::cluster::SOON;
 
 /// Calls the real `ssh` with a configuration of the test instead of that of this machine's user.
 const SSH: &str = "#!/bin/sh\nexec /usr/bin/ssh -F \"${0%/*}/config\" \"$@\"\n";
@@ -81,6 +83,21 @@ impl<'a> Computer<'a> {
         self.write("known", &lines.collect::<String>())
     }
 
+    /// From now on, only an SSH agent has the key, and the first host is the jump host of the third one. Returns the agent.
+    pub(crate) fn use_agent_and_jump_host(&self) -> Result<Child> {
+        let socket = self.directory.join("agent").display().to_string();
+        let mut agent = self.command_within("600", &["ssh-agent", "-D", "-a", &socket])?;
+        let agent = agent.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        wait_until(SOON, "an SSH agent", || {
+            self.run(&["ssh-add", "key"])?.success().map(Some)
+        })?;
+        fs::remove_file(self.directory.join("key"))?;
+        let config = fs::read_to_string(self.directory.join("config"))?;
+        let jump = "Host 10.0.0.3\nProxyJump ubuntu@10.0.0.1\n";
+        self.write("config", &(jump.to_owned() + &config))?;
+        Ok(agent)
+    }
+
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<()> {
         let path = self.directory.join(name);
         fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
@@ -133,15 +150,20 @@ impl<'a> Computer<'a> {
     }
 
     fn command(&self, words: &[&str]) -> Result<Command> {
+        self.command_within(LIMIT, words)
+    }
+
+    fn command_within(&self, seconds: &str, words: &[&str]) -> Result<Command> {
         let path = std::env::var("PATH")?;
         let mut command = self.namespace.command("env");
         command
             // `nsenter` changes to the root directory.
             .arg("--chdir")
             .arg(&self.directory)
-            .args(["timeout", LIMIT])
+            .args(["timeout", seconds])
             .args(words)
             .env("PATH", format!("{}:{path}", self.directory.display()))
+            .env("SSH_AUTH_SOCK", self.directory.join("agent"))
             .env("XDG_CONFIG_HOME", self.directory.join("configuration"));
         Ok(command)
     }
