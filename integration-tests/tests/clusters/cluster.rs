@@ -274,24 +274,31 @@ impl Cluster {
     pub(crate) fn answers(&self, host: &Host, port: u16, names: &BTreeSet<String>) -> Result<()> {
         let what = format!("{} containers behind {}:{port}", names.len(), host.name());
         wait_until(SOON, &what, || {
-            let report = self.ask(host, port, 2 * names.len() as u64)?;
-            ensure!(
-                report.answers.keys().collect::<Vec<_>>() == names.iter().collect::<Vec<_>>()
-                    && report.failed() == 0,
-                "{}",
-                report.to_json()
-            );
-            Ok(Some(()))
+            self.answers_now(host, port, names).map(Some)
         })
     }
 
     /// Waits until every host answers for exactly the running containers.
     pub(crate) fn all_answer(&self, port: u16) -> Result<BTreeSet<String>> {
-        let names = self.names()?;
-        for host in self.hosts.iter() {
-            self.answers(host, port, &names)?;
-        }
-        Ok(names)
+        wait_until(LATER, &format!("all containers behind port {port}"), || {
+            // A container whose task was cancelled during its start runs for a moment, and gets no clients.
+            let names = self.names()?;
+            for host in self.hosts.iter() {
+                self.answers_now(host, port, &names)?;
+            }
+            Ok(Some(names))
+        })
+    }
+
+    fn answers_now(&self, host: &Host, port: u16, names: &BTreeSet<String>) -> Result<()> {
+        let report = self.ask(host, port, 2 * names.len() as u64)?;
+        ensure!(
+            report.answers.keys().eq(names) && report.failed() == 0,
+            "{} does not answer for {names:?}: {}",
+            host.name(),
+            report.to_json()
+        );
+        Ok(())
     }
 
     /// Checks that a port answers at the loopback address of each node, and not from outside.

@@ -29,7 +29,7 @@ use swarmlet_lb::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     task::JoinHandle,
 };
 
@@ -234,8 +234,10 @@ impl Backend {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let listener = TcpListener::bind((own_ip(), 0)).await.unwrap();
-        Self::serve(listener, treat)
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(SocketAddr::new(own_ip(), 0)).unwrap();
+        // As long as the balancer's queue. With the default of 128, a server that waits for a processor drops clients.
+        Self::serve(socket.listen(4096).unwrap(), treat)
     }
 
     pub(crate) fn serve<F>(

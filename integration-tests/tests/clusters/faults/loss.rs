@@ -160,5 +160,5 @@ fn with_30_percent_of_packets_lost_nothing_takes_effect_twice() {
     recovered(&cluster, healed, 7);
     sent.check(&cluster);
     replicas_agree(&cluster).unwrap();
-    cluster.all_answer(80).unwrap();
+    assert_eq!(cluster.all_answer(80).unwrap().len(), 7);
 }

@@ -275,7 +275,7 @@ fn links_cut_one_by_one_and_healed_at_random_lose_nothing() {
     // One client, of whose requests each cut may catch one on its way.
     noted("links cut", &cuts.to_string());
     no_errors("links cut at random", &report, cuts);
-    cluster.all_answer(80).unwrap();
+    assert_eq!(cluster.all_answer(80).unwrap().len(), 6);
 }
 
 /// Splitmix64: enough to choose faults, and the same for the same seed.

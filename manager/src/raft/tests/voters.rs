@@ -26,14 +26,23 @@ async fn voters_are_added_and_removed() {
         );
     }
     // The leader transfers its leadership, and the next leader removes it. Repeating the call succeeds.
-    let handed_over = raft.remove_voter(leader).await;
-    let Err(MembersError::Propose(ProposeError::NotLeader {
-        leader: Some(successor),
-    })) = handed_over
-    else {
-        panic!("{handed_over:?}");
-    };
-    let next = successor.raft_id;
+    let mut next = leader;
+    // On a busy machine, the successor's election can fail, and the old leader can win the next one.
+    for _ in 0..5 {
+        let handed_over = raft.remove_voter(leader).await;
+        assert!(
+            matches!(
+                handed_over,
+                Err(MembersError::Propose(ProposeError::NotLeader { .. }))
+            ),
+            "{handed_over:?}"
+        );
+        next = cluster.leader().await;
+        if next != leader {
+            break;
+        }
+    }
+    assert_ne!(next, leader);
     for _ in 0..2 {
         cluster.raft(next).remove_voter(leader).await.unwrap();
     }
