@@ -132,19 +132,26 @@ fn folders_of_a_crate_do_not_depend_on_each_other_in_a_circle() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for (name, _) in ALLOWED {
         let source = root.join(name).join("src");
-        let modules = Modules::read(&source);
-        let circle = modules.circle();
-        // Files of one folder may belong together.
-        let folder = circle
-            .iter()
-            .find(|module| modules.folders.contains(**module));
-        assert_eq!(
-            folder, None,
-            "{name}: these modules form a circle: {circle:?}"
-        );
+        let files = files(&source);
+        let folders = BTreeSet::from_iter(files.iter().filter_map(|file| file.parent()));
+        for parent in folders {
+            let modules = Modules::read(&source, parent);
+            let circle = modules.circle();
+            // Files of one folder may belong together.
+            let folder = circle
+                .iter()
+                .find(|module| modules.folders.contains(**module));
+            assert_eq!(
+                folder, None,
+                "{parent:?}: these modules form a circle: {circle:?}"
+            );
+        }
     }
     // The rule would hold as well if the files were misread.
-    let manager = Modules::read(&root.join("manager/src"));
+    let source = root.join("manager/src");
+    let raft = Modules::read(&source, &source.join("raft"));
+    assert!(raft.uses["members"].contains("handover"));
+    let manager = Modules::read(&source, &source);
     assert!(manager.uses["leader"].contains("node_report"));
     assert!(manager.folders.contains("leader"));
 }
@@ -159,10 +166,13 @@ fn circles_are_found() {
     }
     assert_eq!(Vec::from_iter(modules.circle()), ["b", "c"]);
     let text = "use crate::a::{B, c::D};\nuse crate::{e, f::G};\n/// [`h`](crate::h)\nfn i() { crate::j::k() }";
-    assert_eq!(Vec::from_iter(modules_used(text)), ["a", "e", "f", "j"]);
+    assert_eq!(
+        Vec::from_iter(modules_used(text, "crate::")),
+        ["a", "e", "f", "j"]
+    );
 }
 
-/// The modules at the top of a crate, each with its folder.
+/// The modules of one folder, each with the files below it.
 #[derive(Default)]
 struct Modules {
     uses: BTreeMap<String, BTreeSet<String>>,
@@ -171,13 +181,16 @@ struct Modules {
 }
 
 impl Modules {
-    fn read(source: &Path) -> Self {
+    /// `source` is the top folder of the crate.
+    fn read(source: &Path, folder: &Path) -> Self {
+        let parents = folder.strip_prefix(source).unwrap().iter();
+        let parents = String::from_iter(parents.map(|name| format!("{}::", name.display())));
         let mut modules = Self::default();
-        for file in files(source) {
-            let path = file.strip_prefix(source).unwrap().with_extension("");
+        for file in files(folder) {
+            let path = file.strip_prefix(folder).unwrap().with_extension("");
             let names: Vec<_> = path.iter().map(|name| name.to_str().unwrap()).collect();
             let module = names[0].to_owned();
-            if matches!(names[..], ["lib" | "main"] | ["bin", ..]) {
+            if matches!(names[..], ["lib" | "main" | "mod"] | ["bin", ..]) {
                 continue;
             }
             if names.len() > 1 {
@@ -185,7 +198,9 @@ impl Modules {
             }
             let text = fs::read_to_string(&file).unwrap();
             let uses = modules.uses.entry(module).or_default();
-            uses.extend(modules_used(&text));
+            uses.extend(modules_used(&text, &format!("crate::{parents}")));
+            let depth = names.iter().filter(|name| **name != "mod").count();
+            uses.extend(modules_used(&text, &"super::".repeat(depth)));
         }
         modules
     }
@@ -226,14 +241,14 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The modules at the top of the crate that a file names, apart from its comments and its tests.
-fn modules_used(text: &str) -> BTreeSet<String> {
+/// The modules that a file names after a prefix, apart from its comments and its tests.
+fn modules_used(text: &str, prefix: &str) -> BTreeSet<String> {
     let tests = text.find("#[cfg(test)]\nmod tests {");
     let code = text[..tests.unwrap_or(text.len())].lines();
     let code = code.filter(|line| !line.trim_start().starts_with("//"));
     let code = code.collect::<Vec<_>>().join(" ");
     let mut used = BTreeSet::new();
-    for rest in code.split("crate::").skip(1) {
+    for rest in code.split(prefix).skip(1) {
         let Some(list) = rest.strip_prefix('{') else {
             used.extend([first_name(rest)]);
             continue;

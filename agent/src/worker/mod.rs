@@ -6,7 +6,6 @@
 
 mod assign;
 mod events;
-mod follow;
 mod handle;
 mod listing;
 mod local_endpoints;

@@ -11,6 +11,7 @@
 //! All functions here depend only on the entry and their arguments. They use no clock and no runtime.
 
 mod connections;
+pub(super) mod follow;
 mod progress;
 mod restart;
 
@@ -21,8 +22,8 @@ use swarmlet_core::model::{
 };
 use tokio::time::Instant;
 
+use self::follow::Checked;
 use self::restart::Again;
-use super::follow::Checked;
 use crate::runtime::{Container, ContainerState};
 
 /// A step for a task. Only one runs at a time.
@@ -72,7 +73,7 @@ pub(super) struct Entry {
     /// Number of restarts in place.
     pub(super) attempt: u32,
     /// The last result of the node's own health check.
-    pub(super) checked: Option<Checked>,
+    checked: Option<Checked>,
     /// The error of a task that has failed its health check, and ends once its container has stopped.
     pub(super) ends_with: Option<String>,
     /// Determines the pause before the next restart in place.

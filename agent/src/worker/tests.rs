@@ -370,7 +370,7 @@ async fn a_paused_container_gets_no_connections_and_is_not_replaced() {
     let before = setup.reaches(1, TaskState::Running).await;
     let id = TaskId::from_random(1);
     setup.runtime.change(&id, ContainerState::Paused);
-    let paused = setup.says(1, Some(follow::RESUME)).await;
+    let paused = setup.says(1, Some(task_state::follow::RESUME)).await;
     assert_eq!(paused.state, TaskState::Running);
     assert!(paused.container.unwrap().ejected);
     assert!(setup.handle.local_endpoints().borrow().serving.is_empty());

@@ -10,7 +10,7 @@ use swarmlet_core::model::{
     Check, PortSpec, Protocol, ProxyProtocol, TaskState, Timestamp, UnhealthyAction,
 };
 
-use super::task_state::Entry;
+use super::Entry;
 use crate::check::{Report, Subject};
 use crate::runtime::{Container, ContainerState, Health};
 
@@ -18,7 +18,7 @@ use crate::runtime::{Container, ContainerState, Health};
 const PAUSED: &str = "paused";
 
 /// The error of such a task, shown by `service ps`.
-pub(super) const RESUME: &str = "paused: receives no connections until docker unpause";
+pub(in crate::worker) const RESUME: &str = "paused: receives no connections until docker unpause";
 
 /// The message of an unhealthy task that must stop before it counts as failed.
 const STOPPING: &str = "stopping";
@@ -32,7 +32,7 @@ pub(super) struct Checked {
 
 impl Entry {
     /// Returns what to check, if anything. `advertise` is the address on which task ports are bound.
-    pub(super) fn to_check(&self, advertise: IpAddr) -> Option<Subject> {
+    pub(in crate::worker) fn to_check(&self, advertise: IpAddr) -> Option<Subject> {
         let runs = |found: &&Container| matches!(found.state, ContainerState::Running(_));
         let container = self.container.as_ref().filter(runs)?;
         let is_ending = self.status.state.is_terminal() || self.ends_with.is_some();
@@ -52,7 +52,7 @@ impl Entry {
     }
 
     /// Records the result of a health check.
-    pub(super) fn report(&mut self, report: Report, now: Timestamp) {
+    pub(in crate::worker) fn report(&mut self, report: Report, now: Timestamp) {
         self.checked = Some(Checked {
             container: report.container,
             health: report.health,
@@ -67,7 +67,7 @@ impl Entry {
     }
 
     /// Updates the status from the observed container.
-    pub(super) fn follow(&mut self, container: &Container, now: Timestamp) {
+    pub(in crate::worker) fn follow(&mut self, container: &Container, now: Timestamp) {
         if let Some(error) = &self.ends_with {
             if !container.is_running() {
                 self.end(TaskState::Failed, "failed", Some(error.clone()), now);
@@ -159,7 +159,7 @@ impl Entry {
     }
 
     /// Whether the task continues to run although its checks fail.
-    pub(super) fn is_ejected(&self) -> bool {
+    pub(in crate::worker) fn is_ejected(&self) -> bool {
         let container = self.status.container.as_ref();
         container.is_some_and(|container| container.ejected)
     }
