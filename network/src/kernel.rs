@@ -167,6 +167,7 @@ impl Kernel {
             failure: None,
             bridges: Vec::new(),
             firewall_checked: None,
+            firewall_failure: None,
         };
         let (requests, received) = mpsc::channel();
         thread::Builder::new()
@@ -265,6 +266,7 @@ struct Owner {
     /// The names of the wanted bridges.
     bridges: Vec<String>,
     firewall_checked: Option<Instant>,
+    firewall_failure: Option<String>,
 }
 
 impl Owner {
@@ -308,13 +310,13 @@ impl Owner {
         self.steering.set_ranges(&ranges, &addresses)?;
         self.has_ranges = true;
         self.inventory.current = objects;
+        let names = Vec::from_iter(wanted.bridges.iter().map(|bridge| bridge.name.clone()));
+        if self.firewall_checked.is_none() || names != self.bridges {
+            self.bridges = names;
+            self.check_firewall();
+        }
         for object in &self.inventory.current {
             self.create(object)?;
-        }
-        let is_first = self.bridges.is_empty() && !wanted.bridges.is_empty();
-        self.bridges = Vec::from_iter(wanted.bridges.iter().map(|bridge| bridge.name.clone()));
-        if is_first {
-            self.check_firewall();
         }
         self.replace_others()?;
         removed
@@ -345,7 +347,7 @@ impl Owner {
 
     fn remove(mut self) -> Result<(), KernelError> {
         self.retain(&BTreeSet::new())?;
-        firewall::accept(&[]).map_err(KernelError::system("remove the rules of iptables"))?;
+        firewall::remove().map_err(KernelError::system("remove the rules of iptables"))?;
         Ok(self.steering.detach()?)
     }
 
@@ -380,20 +382,23 @@ impl Owner {
             tracing::warn!(failure, "the container network is incomplete");
         }
         self.failure = failure;
-        if self
-            .firewall_checked
-            .is_some_and(|at| at.elapsed() >= FIREWALL_EVERY)
-        {
+        let is_due = |at: Instant| at.elapsed() >= FIREWALL_EVERY;
+        if !self.bridges.is_empty() && self.firewall_checked.is_some_and(is_due) {
             self.check_firewall();
         }
     }
 
     fn check_firewall(&mut self) {
-        match firewall::accept(&self.bridges) {
-            Ok(added) if added.is_empty() => {}
-            Ok(added) => tracing::info!(?added, "iptables accepts connections of containers"),
-            Err(error) => tracing::warn!(%error, "cannot update the rules of iptables"),
+        let failure = firewall::accept(&self.bridges)
+            .err()
+            .map(|error| error.to_string());
+        if let Some(failure) = failure
+            .as_ref()
+            .filter(|_| failure != self.firewall_failure)
+        {
+            tracing::warn!(failure, "cannot update the rules of iptables");
         }
+        self.firewall_failure = failure;
         self.firewall_checked = Some(Instant::now());
     }
 }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 use swarmlet_bpf::{Open, Protocol};
-use swarmlet_network::kernel::{Kernel, KernelError, installed};
+use swarmlet_network::kernel::{Kernel, KernelError, Wanted, installed};
 
 use host::{begin_inside, inside, on_host, wanted};
 use isolated::run;
@@ -193,25 +193,65 @@ fn firewall_that_drops_accepts_containers() {
     );
 }
 
-/// Docker sets the policy and loads the module that shows bridged packets to iptables.
+/// Docker sets the policy. Bridged packets pass iptables only with the module `br_netfilter`, which it loads as well.
 #[test]
 fn neighbours_are_reached_after_a_flush() {
     on_host("neighbours_are_reached_after_a_flush", async |directory| {
-        run("iptables -P FORWARD DROP");
-        let kernel = started(directory).await;
         let listener = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 5432)).unwrap();
         answer("a2", inside("a2", listener));
+        run("iptables -P FORWARD DROP");
+        let is_filtered = Path::new("/proc/sys/net/bridge").exists();
+        assert_eq!(ask("a1", NEIGHBOUR).is_err(), is_filtered);
+        let _kernel = started(directory).await;
         ask("a1", NEIGHBOUR).unwrap();
-
-        let mut wanted = wanted();
-        wanted.bridges.pop();
-        kernel.set(wanted).await.unwrap();
         run("iptables -F");
-        wait_until("the rule is restored", || ask("a1", NEIGHBOUR).is_ok());
+        wait_until("the rule is restored", || {
+            output("iptables -S").contains("swl-a")
+        });
+        ask("a1", NEIGHBOUR).unwrap();
         ask("b1", NEIGHBOUR).unwrap_err();
-        let found = installed(directory).unwrap().join("\n");
-        assert!(!found.contains("swl-b"), "{found}");
     });
+}
+
+#[test]
+fn rules_of_iptables_end_with_their_bridges() {
+    on_host(
+        "rules_of_iptables_end_with_their_bridges",
+        async |directory| {
+            run("iptables -P INPUT DROP");
+            run("iptables -P FORWARD DROP");
+            let rules = || output("iptables -S").matches("-i swl").count();
+            let first = started(directory).await;
+            assert_eq!(rules(), 3);
+            let mut wanted = wanted();
+            wanted.bridges.pop();
+            first.set(wanted).await.unwrap();
+            assert_eq!(rules(), 2);
+            drop(first);
+            let second = Kernel::start(directory).unwrap();
+            second.set(Wanted::default()).await.unwrap();
+            assert_eq!(rules(), 0);
+        },
+    );
+}
+
+/// iptables cannot list a chain with such a rule. VPN programs add them.
+#[test]
+fn rule_of_nft_in_another_chain_is_harmless() {
+    on_host(
+        "rule_of_nft_in_another_chain_is_harmless",
+        async |directory| {
+            run("iptables -P INPUT DROP");
+            run(
+                "nft add table ip filter ; add chain ip filter FORWARD { type filter hook forward priority 0 ; }",
+            );
+            run("nft add rule ip filter FORWARD ip saddr { 192.0.2.1, 192.0.2.9 } accept");
+            let kernel = started(directory).await;
+            ask("a1", SERVICE).unwrap();
+            kernel.remove().await.unwrap();
+            assert_eq!(installed(directory).unwrap(), [""; 0]);
+        },
+    );
 }
 
 /// Otherwise a machine on the host's link could take a container's address for one of this host.
@@ -315,7 +355,7 @@ fn nothing_is_left_after_removal() {
         run("iptables -P FORWARD DROP");
         let kernel = started(directory).await;
         let found = installed(directory).unwrap();
-        // A route, a rule and one of iptables for each network; the routes of containers; INPUT; the program.
+        // Per network: a route, a policy rule and a FORWARD rule. Also the container routes, the INPUT rule and the program.
         assert_eq!(found.len(), 9, "{found:?}");
         kernel.remove().await.unwrap();
         assert_eq!(installed(directory).unwrap(), [""; 0]);

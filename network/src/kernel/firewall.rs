@@ -1,4 +1,4 @@
-//! The rules that swarmlet adds to the host's firewall, and only where it could drop packets of containers.
+//! Rules that swarmlet adds to the host's firewall. It adds a rule only if the firewall could drop packets of containers.
 //!
 //! - Connections to services and to containers on other hosts arrive at the host itself. Where the INPUT chain drops
 //!   what it does not know, as with ufw, it must accept them. The host's rules decide about all other packets that
@@ -17,25 +17,42 @@ const TO_RELAY: &str = "INPUT -i swl+ -m addrtype ! --dst-type LOCAL -j ACCEPT";
 /// The end of a rule for one bridge. The comment distinguishes it from Docker's rule.
 const WITHIN_BRIDGE: &str = "-m comment --comment swarmlet -j ACCEPT";
 
-/// Adds the rules that these bridges need, and removes all others of swarmlet. Returns the added rules.
-pub(super) fn accept(bridges: &[String]) -> io::Result<Vec<String>> {
-    // Without iptables, ufw and Docker do not work either.
-    let listed = iptables("-S", "")?.unwrap_or_default();
-    let (wanted, present) = (wanted(&listed, bridges), own(&listed));
-    let missing: Vec<String> = wanted.difference(&present).cloned().collect();
-    for rule in &missing {
-        // In FORWARD, the user's rules in the chain DOCKER-USER decide first.
-        iptables(if rule == TO_RELAY { "-I" } else { "-A" }, rule)?;
+/// Adds the rules that these bridges need, and removes swarmlet's other rules.
+pub(super) fn accept(bridges: &[String]) -> io::Result<()> {
+    // INPUT comes first, because services depend on it. In FORWARD, the user's chain DOCKER-USER must decide first.
+    for (chain, add) in [("INPUT", "-I"), ("FORWARD", "-A")] {
+        let listed = list(chain)?;
+        let (wanted, present) = (wanted(&listed, bridges), own(&listed));
+        for rule in wanted.difference(&present) {
+            iptables(add, rule)?;
+            tracing::info!(rule, "added a rule to iptables");
+        }
+        for rule in present.difference(&wanted) {
+            iptables("-D", rule)?;
+        }
     }
-    for rule in present.difference(&wanted) {
-        iptables("-D", rule)?;
-    }
-    Ok(missing)
+    Ok(())
+}
+
+/// Removes all rules of swarmlet.
+pub(super) fn remove() -> io::Result<()> {
+    let rules = installed()?;
+    rules
+        .iter()
+        .try_for_each(|rule| iptables("-D", rule).map(drop))
 }
 
 /// The rules of swarmlet that exist.
 pub(super) fn installed() -> io::Result<BTreeSet<String>> {
-    Ok(own(&iptables("-S", "")?.unwrap_or_default()))
+    let input = list("INPUT")?;
+    // If iptables cannot read this chain, `accept` has added nothing to it.
+    Ok(own(&(input + &list("FORWARD").unwrap_or_default())))
+}
+
+/// One chain at a time: iptables refuses to list a table in which any chain has a rule that only nft understands.
+fn list(chain: &str) -> io::Result<String> {
+    // Without iptables, ufw and Docker do not work either.
+    Ok(iptables("-S", chain)?.unwrap_or_default())
 }
 
 fn wanted(listed: &str, bridges: &[String]) -> BTreeSet<String> {
