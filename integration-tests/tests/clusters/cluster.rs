@@ -283,6 +283,7 @@ impl Cluster {
         wait_until(LATER, &format!("all containers behind port {port}"), || {
             // A container whose task was cancelled during its start runs for a moment, and gets no clients.
             let names = self.names()?;
+            ensure!(!names.is_empty(), "no container runs");
             for host in self.hosts.iter() {
                 self.answers_now(host, port, &names)?;
             }

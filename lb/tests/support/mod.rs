@@ -236,7 +236,7 @@ impl Backend {
     {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::new(own_ip(), 0)).unwrap();
-        // As long as the balancer's queue. With the default of 128, a server that waits for a processor drops clients.
+        // The backlog equals the balancer's. With the default of 128, a server that waits for a processor drops clients.
         Self::serve(socket.listen(4096).unwrap(), treat)
     }
 

@@ -30,14 +30,14 @@ async fn voters_are_added_and_removed() {
     // On a busy machine, the successor's election can fail, and the old leader can win the next one.
     for _ in 0..5 {
         let handed_over = raft.remove_voter(leader).await;
-        assert!(
-            matches!(
-                handed_over,
-                Err(MembersError::Propose(ProposeError::NotLeader { .. }))
-            ),
-            "{handed_over:?}"
-        );
-        next = cluster.leader().await;
+        let Err(MembersError::Propose(ProposeError::NotLeader { leader: named })) = handed_over
+        else {
+            panic!("{handed_over:?}");
+        };
+        next = match named {
+            Some(successor) => successor.raft_id,
+            None => cluster.leader().await,
+        };
         if next != leader {
             break;
         }
