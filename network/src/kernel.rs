@@ -28,15 +28,13 @@ use swarmlet_bpf::{BpfError, Open, Protocol, Range, Steering};
 pub use swarmlet_proto::bridge::PREFIX as BRIDGE_PREFIX;
 use tokio::sync::oneshot;
 
+use self::firewall::Firewall;
 use self::inventory::Inventory;
 use self::netlink::Netlink;
 use self::object::{Object, TABLE, objects};
 
 /// Connections stall for this long at most when another program has removed a rule.
 const RESTORE_EVERY: Duration = Duration::from_secs(1);
-
-/// Firewalls change rarely, and looking at them takes a process.
-const FIREWALL_EVERY: Duration = Duration::from_secs(10);
 
 /// The length of the queue for datagrams in bytes, which all containers share. The relay itself may not
 /// exceed `net.core.rmem_max`, which has room for a few hundred datagrams.
@@ -165,9 +163,7 @@ impl Kernel {
             has_ranges: false,
             has_ports: false,
             failure: None,
-            bridges: Vec::new(),
-            firewall_checked: None,
-            firewall_failure: None,
+            firewall: Firewall::default(),
         };
         let (requests, received) = mpsc::channel();
         thread::Builder::new()
@@ -263,10 +259,7 @@ struct Owner {
     has_ports: bool,
     /// The last failure to restore something. Each one is logged once.
     failure: Option<String>,
-    /// The names of the wanted bridges.
-    bridges: Vec<String>,
-    firewall_checked: Option<Instant>,
-    firewall_failure: Option<String>,
+    firewall: Firewall,
 }
 
 impl Owner {
@@ -310,11 +303,8 @@ impl Owner {
         self.steering.set_ranges(&ranges, &addresses)?;
         self.has_ranges = true;
         self.inventory.current = objects;
-        let names = Vec::from_iter(wanted.bridges.iter().map(|bridge| bridge.name.clone()));
-        if self.firewall_checked.is_none() || names != self.bridges {
-            self.bridges = names;
-            self.check_firewall();
-        }
+        let names = wanted.bridges.iter().map(|bridge| bridge.name.clone());
+        self.firewall.set(names.collect());
         for object in &self.inventory.current {
             self.create(object)?;
         }
@@ -382,24 +372,7 @@ impl Owner {
             tracing::warn!(failure, "the container network is incomplete");
         }
         self.failure = failure;
-        let is_due = |at: Instant| at.elapsed() >= FIREWALL_EVERY;
-        if !self.bridges.is_empty() && self.firewall_checked.is_some_and(is_due) {
-            self.check_firewall();
-        }
-    }
-
-    fn check_firewall(&mut self) {
-        let failure = firewall::accept(&self.bridges)
-            .err()
-            .map(|error| error.to_string());
-        if let Some(failure) = failure
-            .as_ref()
-            .filter(|_| failure != self.firewall_failure)
-        {
-            tracing::warn!(failure, "cannot update the rules of iptables");
-        }
-        self.firewall_failure = failure;
-        self.firewall_checked = Some(Instant::now());
+        self.firewall.restore();
     }
 }
 

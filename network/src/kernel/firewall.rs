@@ -1,4 +1,4 @@
-//! Rules that swarmlet adds to the host's firewall. It adds a rule only if the firewall could drop packets of containers.
+//! Rules that swarmlet adds to the host's firewall, if the firewall could drop packets of containers.
 //!
 //! - Connections to services and to containers on other hosts arrive at the host itself. Where the INPUT chain drops
 //!   what it does not know, as with ufw, it must accept them. The host's rules decide about all other packets that
@@ -9,6 +9,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+/// Firewalls change rarely, and looking at them takes a process.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Packets from the bridges of container networks, unless they are for an address of the host:
 /// steered addresses are not in the table `local`.
@@ -17,8 +21,44 @@ const TO_RELAY: &str = "INPUT -i swl+ -m addrtype ! --dst-type LOCAL -j ACCEPT";
 /// The end of a rule for one bridge. The comment distinguishes it from Docker's rule.
 const WITHIN_BRIDGE: &str = "-m comment --comment swarmlet -j ACCEPT";
 
+/// Keeps the rules for the host's bridges in force.
+#[derive(Default)]
+pub(super) struct Firewall {
+    bridges: Vec<String>,
+    checked: Option<Instant>,
+    /// The last failure. Each one is logged once.
+    failure: Option<String>,
+}
+
+impl Firewall {
+    /// The first call also removes the rules that an earlier daemon has left.
+    pub(super) fn set(&mut self, bridges: Vec<String>) {
+        if self.checked.is_none() || bridges != self.bridges {
+            self.bridges = bridges;
+            self.check();
+        }
+    }
+
+    /// Adds the rules that other programs have removed, at most once in [`CHECK_EVERY`].
+    pub(super) fn restore(&mut self) {
+        let is_due = self.checked.is_some_and(|at| at.elapsed() >= CHECK_EVERY);
+        if is_due && !self.bridges.is_empty() {
+            self.check();
+        }
+    }
+
+    fn check(&mut self) {
+        let failure = accept(&self.bridges).err().map(|error| error.to_string());
+        if let Some(failure) = failure.as_ref().filter(|_| failure != self.failure) {
+            tracing::warn!(failure, "cannot update the rules of iptables");
+        }
+        self.failure = failure;
+        self.checked = Some(Instant::now());
+    }
+}
+
 /// Adds the rules that these bridges need, and removes swarmlet's other rules.
-pub(super) fn accept(bridges: &[String]) -> io::Result<()> {
+fn accept(bridges: &[String]) -> io::Result<()> {
     // INPUT comes first, because services depend on it. In FORWARD, the user's chain DOCKER-USER must decide first.
     for (chain, add) in [("INPUT", "-I"), ("FORWARD", "-A")] {
         let listed = list(chain)?;
