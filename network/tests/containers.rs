@@ -260,19 +260,25 @@ async fn connect_from_a1(to: SocketAddr) -> String {
         .unwrap()
 }
 
+/// Starts both nodes, and the servers in `a2` and `far`.
+async fn two_hosts(directory: &Path, table: &Table) -> [Node; 2] {
+    let second = create_second_host();
+    let authority = Authority::new();
+    let mut first = Node::start(directory, &authority, FIRST, wanted()).await;
+    let mut second = Node::start(directory, &authority, SECOND, second).await;
+    first.apply(table).await;
+    second.apply(table).await;
+    answer("a2");
+    answer("far");
+    [first, second]
+}
+
 #[test]
 fn containers_on_two_hosts_reach_each_other() {
     on_host(
         "containers_on_two_hosts_reach_each_other",
         async |directory| {
-            let second = create_second_host();
-            let authority = Authority::new();
-            let mut first = Node::start(directory, &authority, FIRST, wanted()).await;
-            let mut second = Node::start(directory, &authority, SECOND, second).await;
-            first.apply(&table()).await;
-            second.apply(&table()).await;
-            answer("a2");
-            answer("far");
+            let _nodes = two_hosts(directory, &table()).await;
 
             let answer = connect_from_a1(FAR.into()).await;
             assert!(answer.starts_with("far 10.208.0.20:"), "{answer}");
@@ -297,20 +303,13 @@ fn a_task_that_refuses_one_port_serves_its_others() {
     on_host(
         "a_task_that_refuses_one_port_serves_its_others",
         async |directory| {
-            let second = create_second_host();
-            let authority = Authority::new();
-            let mut first = Node::start(directory, &authority, FIRST, wanted()).await;
-            let mut second = Node::start(directory, &authority, SECOND, second).await;
             let mut table = table();
             let db = &mut table.networks[0].services[0];
             db.ports.push(PORT + 1);
             for task in &mut db.tasks {
                 task.listening.push(PORT + 1);
             }
-            first.apply(&table).await;
-            second.apply(&table).await;
-            answer("a2");
-            answer("far");
+            let _nodes = two_hosts(directory, &table).await;
             answer_connections("a2", PORT + 1);
 
             for (port, expected) in [(PORT + 1, &["a2"][..]), (PORT, &["a2", "far"])] {
