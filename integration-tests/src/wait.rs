@@ -7,9 +7,9 @@ use std::{
 
 use anyhow::{Result, bail};
 
-/// Interval between two checks of a condition: short compared with everything that is
-/// measured here, and long enough not to use much processor time.
-const INTERVAL: Duration = Duration::from_millis(10);
+/// The pause after a cheap check. It is short compared with everything that is measured here.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Calls `check` until it returns a value, for at most `limit`.
 ///
@@ -26,6 +26,7 @@ pub fn wait_until<T>(
 ) -> Result<T> {
     let started = Instant::now();
     loop {
+        let checked = Instant::now();
         let reason = match check() {
             Ok(Some(value)) => return Ok(value),
             Ok(None) => None,
@@ -39,8 +40,15 @@ pub fn wait_until<T>(
             };
             return Err(reason.context(format!("timed out after {limit:?}: {what}")));
         }
-        thread::sleep(INTERVAL);
+        thread::sleep(pause(checked.elapsed(), started.elapsed()));
     }
+}
+
+/// A check that starts programs would keep a processor busy, and slow down what it waits for. So the pause is five
+/// times as long as the check, as far as this adds at most a tenth to a measured time.
+fn pause(check: Duration, waited: Duration) -> Duration {
+    let wanted = (check * 5).min(waited / 10);
+    wanted.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
 }
 
 #[cfg(test)]
@@ -55,6 +63,18 @@ mod tests {
             Ok((calls == 3).then_some(calls))
         });
         assert_eq!(value.unwrap(), 3);
+    }
+
+    #[test]
+    fn only_slow_checks_in_long_waits_are_repeated_less_often() {
+        let pause = |check, waited| {
+            pause(Duration::from_millis(check), Duration::from_millis(waited)).as_millis()
+        };
+        assert_eq!(pause(1, 60_000), 10);
+        assert_eq!(pause(50, 50), 10);
+        assert_eq!(pause(50, 1_000), 100);
+        assert_eq!(pause(50, 60_000), 250);
+        assert_eq!(pause(5_000, 60_000), 500);
     }
 
     #[test]
