@@ -1,7 +1,7 @@
 //! Nodes on 127.0.0.1, .2, .3, each with a separate directory. Everything that a test left
 //! running is ended when its cluster is dropped.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -335,14 +335,23 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Twice: a shim that dies may have been about to start something.
-        for _ in 0..2 {
+        let end = Instant::now() + DEADLINE;
+        let mut killed = Vec::new();
+        loop {
             // Tasks know nothing of the directory, and outlive their shims.
             let mut processes = processes_of(&self.dir.path().to_string_lossy());
             processes.extend(children_of(&processes));
-            for pid in processes {
+            // A shim may start its task between the search and the kill. The task then has another parent,
+            // but stays in the shim's session.
+            processes.extend(in_sessions_of(&killed));
+            if processes.is_empty() || Instant::now() > end {
+                return;
+            }
+            for &pid in &processes {
                 let _ = kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL);
             }
+            killed.extend(processes);
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
@@ -373,6 +382,24 @@ fn children_of(parents: &[i32]) -> Vec<i32> {
         .collect()
 }
 
+/// Living processes in the sessions that these processes have started.
+fn in_sessions_of(leaders: &[i32]) -> Vec<i32> {
+    all_processes()
+        .filter(|&pid| session(pid).is_some_and(|session| leaders.contains(&session)))
+        .collect()
+}
+
+/// The session of a process; `None` if the process has ended.
+fn session(pid: i32) -> Option<i32> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // After the name: state, parent, process group, session.
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    if fields.next()? == "Z" {
+        return None;
+    }
+    fields.nth(2)?.parse().ok()
+}
+
 fn all_processes() -> impl Iterator<Item = i32> {
     std::fs::read_dir("/proc")
         .unwrap()
@@ -386,4 +413,21 @@ fn get(address: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)
+}
+
+#[test]
+fn a_dropped_cluster_ends_a_task_that_has_lost_its_parent() {
+    let cluster = Cluster::new(1);
+    // Only the session connects the inner shell to the cluster.
+    let script = "(env -i /bin/sh -c 'echo $$; exec /bin/sleep 60' &); exec sleep 60";
+    let mut command = cluster.command_of(Path::new("setsid"), 0, &["sh", "-c", script]);
+    let mut shim = Daemon(command.stdout(Stdio::piped()).spawn().unwrap());
+    let mut output = BufReader::new(shim.0.stdout.take().unwrap());
+    let mut line = String::new();
+    output.read_line(&mut line).unwrap();
+    let task = line.trim().parse().unwrap();
+    assert_eq!(session(task), i32::try_from(shim.0.id()).ok());
+
+    drop(cluster);
+    assert_eq!(session(task), None);
 }
