@@ -76,7 +76,12 @@ impl VolatileState {
     /// Called when this manager becomes the leader. Reports that arrived before this call are kept, because sessions
     /// send them only once per leader.
     pub(crate) fn begin(&self, now: Instant) {
-        self.lock().since = Some(now);
+        let mut inner = self.lock();
+        inner.since = Some(now);
+        // A report may be stored just after an earlier leadership has ended. Its age would count as silence.
+        inner
+            .heartbeats
+            .retain(|_, last| now.saturating_duration_since(*last) <= PAUSE);
     }
 
     /// Called when this manager stops leading. Its data would be outdated when it leads again.
@@ -281,6 +286,28 @@ mod tests {
         // Another manager has led meanwhile.
         volatile.end();
         let again = begun + Duration::from_secs(60);
+        volatile.begin(again);
+        assert_eq!(volatile.ages(&state, again), BTreeMap::new());
+    }
+
+    #[test]
+    fn a_heartbeat_from_an_earlier_leadership_does_not_shorten_the_grace() {
+        let volatile = VolatileState::default();
+        let node = node(1, Role::Worker);
+        let id = node.id.clone();
+        let state = State::restore(
+            Version(1),
+            None,
+            vec![node],
+            Vec::new(),
+            Vec::new(),
+            Vec::new(),
+        );
+        let ended = Instant::now();
+        volatile.end();
+        volatile.take([(&id, &NodeReport::default())].into_iter(), ended);
+
+        let again = ended + Duration::from_secs(60);
         volatile.begin(again);
         assert_eq!(volatile.ages(&state, again), BTreeMap::new());
     }
