@@ -30,6 +30,10 @@ const HEALTHY: Duration = Duration::from_millis(500);
 /// port counts as closed. So even a network that loses a third of its packets answers one of them.
 const SUSPECT: Duration = Duration::from_millis(250);
 
+/// How long a rejection also explains attempts without an answer. A firewall such as firewalld rejects about one
+/// attempt per second and drops the others. Each change of the reason would go through the managers' log.
+const REJECTION_LASTS: Duration = Duration::from_secs(10);
+
 /// A port of another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
@@ -49,11 +53,29 @@ struct Entry {
     begun: Option<Instant>,
     /// Start of the latest attempt that was answered.
     answered: Option<Instant>,
-    /// Time since when attempts have failed, and the result of the last one.
+    /// Time since when attempts have failed, and the reason.
     failing: Option<(Instant, Closed)>,
+    /// Start of the latest attempt that failed with an answer.
+    rejected: Option<Instant>,
 }
 
 impl Entry {
+    /// Records a failed attempt. Returns whether it changes anything.
+    fn fail(&mut self, begun: Instant, found: Closed) -> bool {
+        let was_rejected = self.rejected.is_some_and(|at| begun < at + REJECTION_LASTS);
+        let failing = match self.failing {
+            Some((since, before)) if found == Closed::Dropped && was_rejected => {
+                (since.min(begun), before)
+            }
+            Some((since, _)) => (since.min(begun), found),
+            None => (begun, found),
+        };
+        if found != Closed::Dropped {
+            self.rejected = Some(begun);
+        }
+        self.failing.replace(failing) != Some(failing)
+    }
+
     fn is_suspect(&self, now: Instant) -> bool {
         // An attempt has been waiting for longer than an answer takes.
         let waits = self.begun > self.answered
@@ -91,6 +113,7 @@ impl Targets {
                     begun: None,
                     answered: None,
                     failing: None,
+                    rejected: None,
                 });
             }
         }
@@ -138,12 +161,7 @@ impl Targets {
             }
             // A later attempt was answered.
             Err(_) if entry.answered > Some(begun) => false,
-            Err(found) => {
-                let since = entry.failing.map_or(begun, |(since, _)| since.min(begun));
-                let news = entry.failing != Some((since, found));
-                entry.failing = Some((since, found));
-                news
-            }
+            Err(found) => entry.fail(begun, found),
         }
     }
 
@@ -238,6 +256,22 @@ mod tests {
         let open = |_: &Target, _| (1, Ok(()));
         run(&mut targets, start, 6250..7000, open);
         assert!(targets.failing(at(7000), Duration::ZERO).is_empty());
+    }
+
+    #[test]
+    fn a_firewall_that_rejects_only_some_attempts_has_one_reason() {
+        let start = Instant::now();
+        let mut targets = Targets::default();
+        targets.replace(vec![target(1)]);
+        let mut is_news = |second, found| {
+            targets.finished(&target(1), start + Duration::from_secs(second), Err(found))
+        };
+        assert!(is_news(0, Closed::Unreachable));
+        assert!(!is_news(1, Closed::Dropped));
+        assert!(!is_news(2, Closed::Unreachable));
+        assert!(is_news(3, Closed::Refused));
+        assert!(!is_news(12, Closed::Dropped));
+        assert!(is_news(13, Closed::Dropped), "the rejections have ended");
     }
 
     #[test]
