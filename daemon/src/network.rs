@@ -47,7 +47,7 @@ pub(crate) use table::policy;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// How long a failure lasts before it is reported. Each report goes through the managers' log, and a
-/// balancer starts within this time.
+/// balancer starts within this time. Drains wait equally long for a relay that fails.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Interval for reading the host's routes and the relay's problems, which change rarely.
@@ -210,6 +210,7 @@ impl ContainerNetwork {
             table: None,
             opened: None,
             steered: None,
+            outage: Outage::default(),
             support: support.clone(),
             relayed: relayed_out,
         };
@@ -302,8 +303,29 @@ struct Owner {
     opened: Option<Arc<Table>>,
     /// The process whose sockets get the containers' connections.
     steered: Option<u32>,
+    outage: Outage,
     support: watch::Sender<Option<NetworkSupport>>,
     relayed: watch::Sender<Relayed>,
+}
+
+/// Consecutive failed updates of the listening relay. The problems that a relay reports do not count,
+/// because it still takes tables.
+#[derive(Default)]
+struct Outage {
+    since: Option<Instant>,
+}
+
+impl Outage {
+    /// Records the result of an update. Returns whether the relay's last version still counts.
+    ///
+    /// A relay that was not updated still uses its last table, and the next attempt may succeed. The wait
+    /// is limited, because certificate orders and released task ports need acknowledgements, too.
+    fn note(&mut self, error: Option<&RelayError>, now: Instant) -> bool {
+        let failed = !matches!(error, None | Some(RelayError::NoRelay));
+        self.since = failed.then_some(self.since.unwrap_or(now));
+        self.since
+            .is_some_and(|since| now.duration_since(since) < PATIENCE)
+    }
 }
 
 /// Why containers do not reach all others.
@@ -343,8 +365,7 @@ impl Owner {
                     self.table = Some(Arc::new(table));
                 }
             }
-            let is_patient = failing_since.is_none_or(|since| now.duration_since(since) < PATIENCE);
-            let problem = match self.update(&running, is_patient).await {
+            let problem = match self.update(&running).await {
                 Ok(problems) => problems.join("; "),
                 Err(error) => explain(error),
             };
@@ -370,23 +391,18 @@ impl Owner {
     }
 
     /// Brings relays and kernel up to date. Returns the problems of the listening relay.
-    ///
-    /// A busy relay may still use its last table. Drains wait for it while `is_patient`.
-    async fn update(
-        &mut self,
-        running: &[Generation],
-        is_patient: bool,
-    ) -> Result<Vec<String>, UpdateError> {
+    async fn update(&mut self, running: &[Generation]) -> Result<Vec<String>, UpdateError> {
         let kernel = self.kernel.get().await;
         // The relays get their table in any case.
         let updated = self.relays.update(running, self.table.as_ref()).await;
         let pid = running.first().map(|process| process.pid);
+        let is_awaited = self.outage.note(updated.as_ref().err(), Instant::now());
         let relayed = match (&updated, &self.table, pid) {
             (Ok(_), Some(table), Some(pid)) => Relayed {
                 pid,
                 version: table.version,
             },
-            (Err(RelayError::TimedOut), ..) if is_patient => *self.relayed.borrow(),
+            _ if is_awaited => *self.relayed.borrow(),
             _ => NO_TABLE,
         };
         self.relayed.send_if_modified(|before| {
@@ -430,5 +446,28 @@ impl Owner {
             }
             before != now
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_lb::control::ClientError;
+
+    use super::*;
+
+    #[test]
+    fn drains_wait_a_limited_time_for_a_relay_that_fails() {
+        let start = Instant::now();
+        let mut outage = Outage::default();
+        let mut is_awaited = |seconds, error: Option<RelayError>| {
+            outage.note(error.as_ref(), start + Duration::from_secs(seconds))
+        };
+        assert!(is_awaited(0, Some(ClientError::Closed.into())));
+        assert!(is_awaited(2, Some(RelayError::TimedOut)));
+        assert!(!is_awaited(3, Some(RelayError::TimedOut)));
+        // Each outage gets the full time.
+        assert!(!is_awaited(4, None));
+        assert!(is_awaited(5, Some(RelayError::TimedOut)));
+        assert!(!is_awaited(6, Some(RelayError::NoRelay)));
     }
 }
