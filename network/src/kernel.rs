@@ -395,7 +395,9 @@ pub fn installed(file_system: &Path) -> Result<Vec<String>, KernelError> {
         format!("route throw ADDRESS table {TABLE}, for each container of this host ({number})")
     });
     let objects = objects.iter().map(ToString::to_string).chain(own);
-    let rules = rules.iter().map(|rule| format!("iptables {rule}"));
+    let rules = rules
+        .iter()
+        .map(|(chain, rule)| format!("iptables {chain} {rule}"));
     let programs = programs
         .iter()
         .map(|pin| format!("BPF program {}", pin.display()));

@@ -178,8 +178,8 @@ fn firewall_that_drops_accepts_containers() {
     on_host(
         "firewall_that_drops_accepts_containers",
         async |directory| {
-            run("iptables -P INPUT DROP");
             let _kernel = started(directory).await;
+            run("iptables -P INPUT DROP");
             ask("a1", SERVICE).unwrap();
             run("iptables -F INPUT");
             ask("a1", SERVICE).unwrap_err();
@@ -213,6 +213,32 @@ fn neighbours_are_reached_after_a_flush() {
     });
 }
 
+/// This host has no rules of Docker, as after a reload of firewalld.
+#[test]
+fn networks_are_separate_without_the_engine() {
+    on_host(
+        "networks_are_separate_without_the_engine",
+        async |directory| {
+            let listener = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 5432)).unwrap();
+            answer("a2", inside("a2", listener));
+            ask("b1", NEIGHBOUR).unwrap();
+            let _kernel = started(directory).await;
+            ask("b1", NEIGHBOUR).unwrap_err();
+            ask("a1", NEIGHBOUR).unwrap();
+
+            run(&format!(
+                "iptables -t nat -A PREROUTING -p tcp --dport 8000 -j DNAT --to-destination {NEIGHBOUR}"
+            ));
+            let published = ask("b1", address(10, 99, 0, 1, 8000)).unwrap();
+            assert!(published.starts_with("a2"), "{published}");
+
+            run("iptables -t mangle -F");
+            wait_until("the rule is restored", || ask("b1", NEIGHBOUR).is_err());
+            ask("a1", NEIGHBOUR).unwrap();
+        },
+    );
+}
+
 #[test]
 fn rules_of_iptables_end_with_their_bridges() {
     on_host(
@@ -220,9 +246,9 @@ fn rules_of_iptables_end_with_their_bridges() {
         async |directory| {
             run("iptables -P INPUT DROP");
             run("iptables -P FORWARD DROP");
-            let rules = || output("iptables -S").matches("-i swl").count();
+            let rules = || output("iptables-save -c").matches("-i swl").count();
             let first = started(directory).await;
-            assert_eq!(rules(), 3);
+            assert_eq!(rules(), 6);
             let mut wanted = wanted();
             wanted.bridges.pop();
             first.set(wanted).await.unwrap();
@@ -355,8 +381,9 @@ fn nothing_is_left_after_removal() {
         run("iptables -P FORWARD DROP");
         let kernel = started(directory).await;
         let found = installed(directory).unwrap();
-        // Per network: a route, a policy rule and a FORWARD rule. Also the container routes, the INPUT rule and the program.
-        assert_eq!(found.len(), 9, "{found:?}");
+        // Per network: a route, a policy rule and two rules of iptables. Also the container routes, two more rules of
+        // iptables and the program.
+        assert_eq!(found.len(), 12, "{found:?}");
         kernel.remove().await.unwrap();
         assert_eq!(installed(directory).unwrap(), [""; 0]);
         assert_eq!(listed(), BTreeSet::new());

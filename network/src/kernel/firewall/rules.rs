@@ -1,0 +1,136 @@
+//! The rules that container networks need in the host's firewall.
+
+use std::fmt::{self, Display, Formatter};
+
+/// Packets from the bridges of container networks, unless they are for an address of the host:
+/// steered addresses are not in the table `local`.
+const TO_RELAY: &str =
+    "-i swl-+ -m addrtype ! --dst-type LOCAL -m comment --comment swarmlet -j ACCEPT";
+
+/// Packets between two bridges, unless they are for a port that the engine has published on the host.
+const BETWEEN_BRIDGES: &str =
+    "-i swl-+ -o swl-+ -m conntrack ! --ctstate DNAT -m comment --comment swarmlet -j DROP";
+
+/// Distinguishes swarmlet's rules from Docker's.
+const COMMENT: &str = "-m comment --comment swarmlet";
+
+/// The commands of iptables that add a rule at the start and at the end of a chain.
+const FIRST: &str = "-I";
+const LAST: &str = "-A";
+
+/// `Input` comes first, because services depend on it.
+pub(super) const CHAINS: [Chain; 3] = [Chain::Input, Chain::Forward, Chain::Isolation];
+
+/// A chain of iptables in which swarmlet has rules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::kernel) enum Chain {
+    /// Connections to services and to containers on other hosts arrive at the host itself, where ufw would drop them.
+    /// An open chain gets the rule as well, because a firewall may start at any time.
+    Input,
+    /// Packets between two containers of one bridge pass here. `iptables -F` removes Docker's rules for them and keeps
+    /// the policy DROP. Docker restores its rules only when it restarts.
+    Forward,
+    /// Docker separates networks too, but many versions stop doing so when firewalld reloads (CVE-2025-54410). This
+    /// chain is in the table `mangle`, which decides before Docker's rules accept a packet.
+    Isolation,
+}
+
+impl Chain {
+    pub(super) fn table(self) -> &'static str {
+        match self {
+            Self::Input | Self::Forward => "filter",
+            Self::Isolation => "mangle",
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Input => "INPUT",
+            Self::Forward | Self::Isolation => "FORWARD",
+        }
+    }
+
+    /// The rules for these bridges in the order in which they must be added, each after the command that adds it.
+    /// `listed` is the output of `iptables -S` for this chain.
+    pub(super) fn wanted(self, listed: &str, bridges: &[String]) -> Vec<(&'static str, String)> {
+        let within = |add| {
+            let rule = move |bridge| (add, format!("-i {bridge} -o {bridge} {COMMENT} -j ACCEPT"));
+            bridges.iter().map(rule)
+        };
+        match self {
+            Self::Input if !bridges.is_empty() => vec![(FIRST, TO_RELAY.to_owned())],
+            // The user's chain DOCKER-USER must decide first.
+            Self::Forward if listed.contains("-P FORWARD DROP") => within(LAST).collect(),
+            Self::Isolation if bridges.len() > 1 => within(FIRST)
+                .chain([(LAST, BETWEEN_BRIDGES.to_owned())])
+                .collect(),
+            Self::Input | Self::Forward | Self::Isolation => Vec::new(),
+        }
+    }
+}
+
+impl Display for Chain {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.table(), self.name())
+    }
+}
+
+/// swarmlet's rules in the output of `iptables -S`, without their chain.
+pub(super) fn own(listed: &str) -> impl Iterator<Item = &str> {
+    let rules = listed
+        .lines()
+        .filter_map(|line| Some(line.strip_prefix("-A ")?.split_once(' ')?.1));
+    rules.filter(|rule| rule.starts_with("-i swl-") && rule.contains(&format!("{COMMENT} -j ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_proto::bridge::PREFIX;
+
+    use super::*;
+
+    const WITHIN: &str = "-i swl-a -o swl-a -m comment --comment swarmlet -j ACCEPT";
+
+    fn wanted(chain: Chain, listed: &str, bridges: usize) -> Vec<String> {
+        let names = ["swl-a", "swl-b"].map(str::to_owned);
+        let rules = chain.wanted(listed, &names[..bridges]).into_iter();
+        rules.map(|(add, rule)| format!("{add} {rule}")).collect()
+    }
+
+    #[test]
+    fn rules_are_for_all_bridges() {
+        for rule in [TO_RELAY, BETWEEN_BRIDGES] {
+            assert!(rule.starts_with(&format!("-i {PREFIX}+ ")), "{rule}");
+        }
+    }
+
+    #[test]
+    fn a_host_without_bridges_has_no_rules() {
+        for chain in CHAINS {
+            assert_eq!(wanted(chain, "-P FORWARD DROP\n", 0), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn forward_gets_rules_only_if_it_drops() {
+        assert_eq!(wanted(Chain::Forward, "-P FORWARD ACCEPT\n", 1), [""; 0]);
+        let rules = wanted(Chain::Forward, "-P FORWARD DROP\n", 1);
+        assert_eq!(rules, [format!("-A {WITHIN}")]);
+    }
+
+    #[test]
+    fn isolation_never_drops_packets_within_a_bridge() {
+        assert_eq!(wanted(Chain::Isolation, "", 1), [""; 0]);
+        let rules = wanted(Chain::Isolation, "", 2);
+        assert_eq!(rules[0], format!("-I {WITHIN}"));
+        assert_eq!(rules[2..], [format!("-A {BETWEEN_BRIDGES}")]);
+    }
+
+    #[test]
+    fn rules_of_docker_are_never_removed() {
+        let listed = format!(
+            "-P FORWARD DROP\n-A FORWARD -i swl-a -o swl-a -j ACCEPT\n-A FORWARD {WITHIN}\n"
+        );
+        assert_eq!(Vec::from_iter(own(&listed)), [WITHIN]);
+    }
+}
