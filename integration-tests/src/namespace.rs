@@ -26,11 +26,12 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(30);
 
 /// The commands of the holding process before it sleeps. containerd and dockerd always write
 /// to the first two directories, regardless of their flags, so these are hidden behind file
-/// systems of the host and nothing remains. The other directories are the engine's data. They
+/// systems of the host and nothing remains. The last two directories are the engine's data. They
 /// are in memory, because an engine waits for its disk at each start of a container, and the
 /// disk may be busy for many seconds after a build. Programs that swarmlet pins in the BPF file system
-/// vanish with the host as well. So do the secrets of its containers, which may be in `/dev/shm`.
-const HOLD: &str = "for directory in /run/containerd /etc/docker \"$1/docker-root\" \"$1/containerd-root\"; do \
+/// vanish with the host as well. So do the secrets of its containers, which may be in `/dev/shm`. The machine's
+/// system bus is hidden, because an engine would find the machine's firewalld there and change its rules.
+const HOLD: &str = "for directory in /run/containerd /etc/docker /run/dbus \"$1/docker-root\" \"$1/containerd-root\"; do \
     mkdir -p \"$directory\" && mount -t tmpfs -o mode=711 tmpfs \"$directory\" || exit 1; done \
     && mount -t bpf -o mode=700 bpf /sys/fs/bpf \
     && mount -t tmpfs -o mode=1777 tmpfs /dev/shm \

@@ -34,6 +34,7 @@ pub struct SharedHosts {
     /// `None` only during the drop.
     hosts: Option<Hosts>,
     taken: Instant,
+    is_reused: bool,
     _share: Share<'static>,
 }
 
@@ -64,8 +65,16 @@ impl Hosts {
         Ok(SharedHosts {
             hosts: Some(hosts),
             taken,
+            is_reused: true,
             _share: share,
         })
+    }
+}
+
+impl SharedHosts {
+    /// Removes the hosts after this test, which changes more than a [reset](Hosts::reset) restores.
+    pub fn do_not_reuse(&mut self) {
+        self.is_reused = false;
     }
 }
 
@@ -84,7 +93,7 @@ impl Drop for SharedHosts {
             "{test}: {:.1} s",
             self.taken.elapsed().as_secs_f64()
         ));
-        let Some(hosts) = self.hosts.take() else {
+        let Some(hosts) = self.hosts.take().filter(|_| self.is_reused) else {
             return;
         };
         // Reset now and not before the next test, because a test that has the machine for itself

@@ -1,9 +1,10 @@
 //! The container network, on hosts with real engines. Needs root.
 //!
 //! Starting a swarm takes longer than most checks, so the checks below use one of two hosts, in order.
-//! Those of `applications` use another one of three hosts.
+//! `applications` and `firewalls` start other swarms.
 
 mod applications;
+mod firewalls;
 mod stack;
 
 use std::{fs, path::Path, time::Duration};
@@ -284,7 +285,7 @@ fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
         let left = host.run("ip", words)?.success()?;
         ensure!(!left.contains("777") && !left.contains("swl-"), "{left}");
     }
-    let rules = host.run("iptables", &["-S"])?.success()?;
+    let rules = host.run("iptables-save", &[])?.success()?;
     ensure!(!rules.contains("swarmlet"), "{rules}");
     let holder = host.namespace().holder().as_raw_nonzero().to_string();
     let pins = fs::read_dir(Path::new("/proc").join(holder).join("root/sys/fs/bpf"))?;
@@ -300,19 +301,20 @@ fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Makes the hosts a swarm, with a container of the service `web` on each.
+fn start_peers(cluster: &Cluster) -> Result<()> {
+    let image = Image::new("peer", &sibling_binary("network-peer")?, &[]);
+    cluster.hosts.import(&image)?;
+    cluster.make_swarm(1)?;
+    let create = ["--name=web", "--mode=global", "peer", "serve", "80"];
+    cluster.create(&create).map(drop)
+}
+
 #[test]
 fn containers_reach_each_other() {
     let cluster = Cluster::of(2).unwrap();
-    let image = Image::new("peer", &sibling_binary("network-peer").unwrap(), &[]);
-    for host in cluster.hosts.iter() {
-        host.import(&image).unwrap();
-    }
     open_only_two_ports(&cluster).unwrap();
-    cluster.make_swarm(1).unwrap();
-    let create = "--name web --mode global peer serve 80";
-    cluster
-        .create(&create.split_whitespace().collect::<Vec<_>>())
-        .unwrap();
+    start_peers(&cluster).unwrap();
     a_service_is_reached_by_name(&cluster).unwrap();
     the_source_is_the_client(&cluster).unwrap();
     networks_are_separate(&cluster).unwrap();

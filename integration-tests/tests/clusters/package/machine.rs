@@ -117,6 +117,13 @@ impl<'a> Machine<'a> {
         Ok(())
     }
 
+    /// Makes a directory of the host visible on the machine, at the same path.
+    pub(crate) fn share(&self, directory: &str) -> Result<()> {
+        let target = format!("{}{directory}", self.root);
+        let words = ["--bind", "-o", "X-mount.mkdir", directory, &target];
+        self.host.run("mount", &words)?.success().map(drop)
+    }
+
     /// Makes a shell script think that systemd runs, or does not.
     pub(crate) fn with_systemd(&self, runs: bool) -> Result<()> {
         let line = if runs {
