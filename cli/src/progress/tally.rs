@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    NodeId, RestartCondition, Service, ServiceMode, Task, TaskId, TaskState, UpdateState,
+    FailureAction, NodeId, RestartCondition, Service, ServiceMode, Task, TaskId, TaskState,
+    UpdateState,
 };
 use swarmlet_core::restart_policy::is_over;
 
@@ -167,7 +168,7 @@ impl Progress {
                 .filter(|task| task.status.state.is_terminal() && !is_well(task, service))
                 .filter(|task| is_over(task, &service.spec.task.restart))
                 .count(),
-            crashing: (!updating)
+            crashing: (!updating || ignores_failures(service))
                 .then(|| crashing(service, &counted, &newest))
                 .flatten(),
             leaving: tasks
@@ -270,6 +271,11 @@ impl Progress {
         };
         Some(Failed { reason, task: None })
     }
+}
+
+/// Whether the update or rollback in progress goes on after failures. Otherwise it ends by itself, and reports why.
+fn ignores_failures(service: &Service) -> bool {
+    service.update_config().failure_action() == FailureAction::Continue
 }
 
 /// The first slot that has failed too often. A restart policy with a maximum number of attempts is

@@ -1,6 +1,8 @@
 use std::collections::BTreeSet;
 
-use swarmlet_core::model::{NodeId, RestartCondition, Service, ServiceMode, Task, TaskState};
+use swarmlet_core::model::{
+    FailureAction, NodeId, RestartCondition, Service, ServiceMode, Task, TaskState,
+};
 
 use super::tally::{Rest, Slot};
 use super::*;
@@ -410,4 +412,7 @@ fn three_failed_starts_are_enough() {
     ng.spec.task.restart.max_attempts = Some(0);
     ng.update_status = Some(status(UpdateState::Updating));
     assert_eq!(given_up(&ng, 3, Wait::Update), None);
+    // An update that continues after failures would report only its progress deadline.
+    ng.spec.update.failure_action = Some(FailureAction::Continue);
+    assert_eq!(given_up(&ng, 3, Wait::Update), Some(failed));
 }
