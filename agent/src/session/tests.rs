@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarmlet_core::model::{Availability, NodeId, NodeSpec, Role, TaskState};
+use swarmlet_core::endpoints::{Endpoint, EndpointState, ListenAddress, Listener, Table};
+use swarmlet_core::model::{
+    Availability, LbPolicy, NodeId, NodeSpec, Protocol, Role, Task, TaskState, Version,
+};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::agent_message::Kind as Said;
 use swarmlet_proto::v1::manager_message::Kind;
@@ -19,6 +22,7 @@ use self::authority::Authority;
 use self::manager::{Manager, limited, table};
 use self::node::{Begun, Node, begun};
 use crate::network::NoNetwork;
+use crate::routing::RoutedTable;
 use crate::worker::fake;
 use crate::{Agent, AgentConfig};
 
@@ -76,6 +80,69 @@ async fn a_node_that_leaves_says_so_before_its_tasks_stop() {
     left.unwrap();
     assert!(node.runtime.running().is_empty());
     assert!(manager.sessions.try_recv().is_err(), "there is no other");
+}
+
+/// A table with one port, which the task serves on this node and another task on another node.
+fn serving(task: &Task) -> Kind {
+    let endpoint = |task: &Task, node| Endpoint {
+        task: task.id.clone(),
+        node: NodeId::from_random(node),
+        address: "127.0.0.1:20000".parse().unwrap(),
+        local: None,
+        weight: 1,
+        proxy_protocol: None,
+        state: EndpointState::Ready,
+    };
+    let listener = Listener {
+        listen: ListenAddress {
+            port: 80,
+            protocol: Protocol::Tcp,
+            ip: None,
+        },
+        service: task.service.clone(),
+        service_name: task.service_name.clone(),
+        policy: LbPolicy::RoundRobin,
+        prefer_local: false,
+        accept_proxy: Vec::new(),
+        tls: None,
+        endpoints: vec![endpoint(task, 1), endpoint(&fake::task(6, |_| {}), 3)],
+    };
+    let table = Table {
+        version: Version(7),
+        listeners: vec![listener],
+        ..Table::default()
+    };
+    Kind::Table(v1::EndpointTable::from(&table))
+}
+
+/// No manager sends it a table any more, so the node changes its last one.
+#[tokio::test]
+async fn a_node_that_was_removed_drains_its_tasks_before_they_stop() {
+    let Begun {
+        mut manager,
+        node,
+        agent,
+        task,
+        session,
+        ..
+    } = begun().await;
+    let draining = |table: &RoutedTable| -> Vec<bool> {
+        let endpoints = table.listeners.iter().flat_map(|port| &port.endpoints);
+        endpoints.map(|endpoint| endpoint.draining).collect()
+    };
+    let mut tables = node.sink.last.subscribe();
+    session.send(serving(&task)).await;
+    let ready = tables.wait_for(|table| draining(table) == [false, false]);
+    limited("the table", ready).await.unwrap();
+
+    drop(session);
+    let drained = tables.wait_for(|table| draining(table) == [true, false]);
+    tokio::select! {
+        () = manager.expel() => {}
+        table = limited("a table that drains the task", drained) => drop(table.unwrap()),
+    }
+    assert_eq!(node.runtime.running(), [task.id]);
+    agent.stop().await;
 }
 
 #[tokio::test]

@@ -5,12 +5,16 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Long enough for a busy machine; nothing here takes a second by itself.
 const DEADLINE: Duration = Duration::from_secs(30);
+
+/// A command that never returns fails its test after this time.
+const COMMAND_LIMIT: Duration = Duration::from_secs(180);
 
 /// The nodes of one test.
 pub(crate) struct Cluster {
@@ -33,9 +37,20 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Runs a command to its end.
+    /// Runs a command to its end, or kills it after [`COMMAND_LIMIT`].
     pub(crate) fn of(command: &mut Command) -> Self {
-        let output = command.output().unwrap();
+        command.stdin(Stdio::null());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let child = command.spawn().unwrap();
+        let pid = Pid::from_child(&child);
+        let (running, ended) = mpsc::channel::<()>();
+        std::thread::spawn(move || {
+            if ended.recv_timeout(COMMAND_LIMIT) == Err(RecvTimeoutError::Timeout) {
+                let _ = kill_process(pid, Signal::KILL);
+            }
+        });
+        let output = child.wait_with_output().unwrap();
+        drop(running);
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         Self {
             code: output.status.code(),

@@ -166,6 +166,40 @@ fn an_update_to_a_constraint_that_no_node_meets_says_so_and_ends() {
 }
 
 #[test]
+fn an_update_of_a_global_service_that_fits_no_node_says_so_and_ends() {
+    let cluster = Cluster::new(1);
+    cluster.init(0);
+    let created = create(&cluster, "all", &["--mode=global", "/bin/sleep", "600"]);
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let nowhere = "--constraint-add=node.labels.zone==x";
+    let updated = cluster.run(0, &["service", "update", nowhere, "all"]);
+    let reason = "no suitable node (scheduling constraints not satisfied on 1 node)";
+    says(&updated, &format!("service all has no tasks: {reason}"));
+}
+
+/// Neither update can pause: the first replaces no task, and the second continues after failures.
+#[test]
+fn an_update_of_a_service_whose_task_crashes_at_once_says_so_and_ends() {
+    let cluster = Cluster::new(1);
+    cluster.init(0);
+    let script = "echo no database >&2; exit 3";
+    let created = create(&cluster, "bad", &["--replicas=0", "/bin/sh", "-c", script]);
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let updated = cluster.run(0, &["service", "update", "--replicas=1", "bad"]);
+    says(&updated, "a task failed 3 times in a row");
+    says(&updated, "non-zero exit (3)");
+    says(&updated, "no database");
+
+    let script = "[ -z $BAD ] && exec /bin/sleep 600; echo bad setting >&2; exit 4";
+    let created = create(&cluster, "good", &["/bin/sh", "-c", script]);
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let go_on = "--update-failure-action=continue";
+    let updated = cluster.run(0, &["service", "update", "--env-add=BAD=1", go_on, "good"]);
+    says(&updated, "a task failed 3 times in a row");
+    says(&updated, "bad setting");
+}
+
+#[test]
 fn ports_of_swarmlet_are_not_published() {
     let cluster = Cluster::new(2);
     cluster.init(0);

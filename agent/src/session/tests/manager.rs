@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
 use swarmlet_core::model::{NodeId, Role, Task, TaskState, Version};
+use swarmlet_proto::expelled::expelled;
 use swarmlet_proto::identity::PeerIdentity;
 use swarmlet_proto::transport::serve;
 use swarmlet_proto::v1;
@@ -83,6 +84,15 @@ impl Manager {
 
     pub(super) async fn session(&mut self) -> Opened {
         limited("a session", self.sessions.recv()).await.unwrap()
+    }
+
+    /// Refuses every further session, because the node was removed.
+    pub(super) async fn expel(&mut self) {
+        loop {
+            let session = self.session().await;
+            let refusal = Err(expelled("it was removed"));
+            session.answer.send(refusal).await.unwrap();
+        }
     }
 
     /// Opens a session up to its first complete set of assignments.

@@ -18,6 +18,7 @@ use crate::{Agent, AgentConfig, Watched};
 
 pub(super) struct FakeSink {
     pub(super) applied: Mutex<Vec<u64>>,
+    pub(super) last: watch::Sender<RoutedTable>,
     reports: watch::Sender<SinkReport>,
 }
 
@@ -26,6 +27,7 @@ impl TableSink for FakeSink {
         self.applied.lock().unwrap().push(table.version);
         self.reports
             .send_modify(|report| report.version = table.version);
+        self.last.send_replace(table);
         async { Ok(()) }.boxed()
     }
 
@@ -48,6 +50,7 @@ impl Node {
             runtime: FakeRuntime::new(),
             sink: Arc::new(FakeSink {
                 applied: Mutex::default(),
+                last: watch::Sender::default(),
                 reports: watch::channel(SinkReport::default()).0,
             }),
             identities: authority.node(1, Role::Worker),

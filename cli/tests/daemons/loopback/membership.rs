@@ -80,3 +80,24 @@ fn a_node_behind_nat_reaches_itself_at_its_own_address() {
     cluster.ok(0, &["service", "create", "-p", &publish, "whoami"]);
     cluster.ask(0, port).unwrap();
 }
+
+/// A machine never loses an address on loopback, so the manager returns with another port.
+#[test]
+fn a_manager_that_returns_with_another_address_tells_the_others() {
+    let cluster = Cluster::new(3);
+    cluster.init(0);
+    for node in [1, 2] {
+        cluster.join(node, "manager");
+    }
+    cluster.kill_daemon(2);
+    let address = format!("{}:{}", Cluster::ip(2), free_port());
+    let _daemon = cluster.start_daemon_with(2, &[("SWARMLET_LISTEN_ADDR", &address)]);
+    wait_until("the others know the new address", || {
+        let node = cluster.run(0, &["node", "inspect", "host3"]).stdout;
+        let node: serde_json::Value = serde_json::from_str(&node).unwrap_or_default();
+        match &node[0]["ManagerStatus"]["Addr"] {
+            known if *known == address => Ok(()),
+            known => Err(format!("{known} instead of {address}")),
+        }
+    });
+}
