@@ -16,8 +16,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 pub(super) struct Firewall {
     bridges: Vec<String>,
     checked: Option<Instant>,
-    /// The last failure. Each one is logged once.
-    failure: Option<String>,
+    /// The last failure of each chain. Each one is logged once.
+    failures: [Option<String>; CHAINS.len()],
 }
 
 impl Firewall {
@@ -39,13 +39,18 @@ impl Firewall {
 
     fn check(&mut self) {
         // A chain that fails does not hold up the others.
-        let results = CHAINS.map(|chain| update(chain, &self.bridges));
-        let error = results.into_iter().find_map(Result::err);
-        let failure = error.map(|error| error.to_string());
-        if let Some(failure) = failure.as_ref().filter(|_| failure != self.failure) {
+        let failures = CHAINS.map(|chain| {
+            let error = update(chain, &self.bridges).err()?;
+            Some(format!("{chain}: {error}"))
+        });
+        for failure in failures
+            .iter()
+            .filter(|new| !self.failures.contains(new))
+            .flatten()
+        {
             tracing::warn!(failure, "cannot update the rules of iptables");
         }
-        self.failure = failure;
+        self.failures = failures;
         self.checked = Some(Instant::now());
     }
 }

@@ -75,10 +75,12 @@ impl Display for Chain {
     }
 }
 
-/// swarmlet's rules in the output of `iptables -S`, without their chain.
+/// swarmlet's rules in the output of `iptables -S`, without their chain. The last one comes first, because
+/// [`BETWEEN_BRIDGES`] must be removed before its exceptions.
 pub(super) fn own(listed: &str) -> impl Iterator<Item = &str> {
     let rules = listed
         .lines()
+        .rev()
         .filter_map(|line| Some(line.strip_prefix("-A ")?.split_once(' ')?.1));
     rules.filter(|rule| rule.starts_with("-i swl-") && rule.contains(&format!("{COMMENT} -j ")))
 }
@@ -124,6 +126,8 @@ mod tests {
         let rules = wanted(Chain::Isolation, "", 2);
         assert_eq!(rules[0], format!("-I {WITHIN}"));
         assert_eq!(rules[2..], [format!("-A {BETWEEN_BRIDGES}")]);
+        let listed = format!("-A FORWARD {WITHIN}\n-A FORWARD {BETWEEN_BRIDGES}\n");
+        assert_eq!(Vec::from_iter(own(&listed)), [BETWEEN_BRIDGES, WITHIN]);
     }
 
     #[test]
