@@ -1,4 +1,4 @@
-//! Debian's ufw on the first host and firewalld on the second, set up as docs/network.md says.
+//! Debian's ufw on the first host and firewalld on the second, with the commands of docs/network.md.
 
 use std::path::Path;
 
