@@ -312,7 +312,9 @@ fn start_peers(cluster: &Cluster) -> Result<()> {
 
 #[test]
 fn containers_reach_each_other() {
-    let cluster = Cluster::of(2).unwrap();
+    let mut cluster = Cluster::of(2).unwrap();
+    // The test prunes the images and flushes the rules of the engines.
+    cluster.hosts.do_not_reuse();
     open_only_two_ports(&cluster).unwrap();
     start_peers(&cluster).unwrap();
     a_service_is_reached_by_name(&cluster).unwrap();
