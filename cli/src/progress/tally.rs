@@ -273,7 +273,7 @@ impl Progress {
     }
 }
 
-/// Whether the update or rollback in progress goes on after failures. Otherwise it ends by itself, and reports why.
+/// Whether the current update or rollback continues after failures. If it does not, the updater reports them.
 fn ignores_failures(service: &Service) -> bool {
     service.update_config().failure_action() == FailureAction::Continue
 }

@@ -260,9 +260,7 @@ mod tests {
     use super::*;
     use crate::access::tests::node;
 
-    #[test]
-    fn a_farewell_counts_for_one_leadership() {
-        let volatile = VolatileState::default();
+    fn one_worker() -> (NodeId, State) {
         let node = node(1, Role::Worker);
         let id = node.id.clone();
         let state = State::restore(
@@ -273,6 +271,13 @@ mod tests {
             Vec::new(),
             Vec::new(),
         );
+        (id, state)
+    }
+
+    #[test]
+    fn a_farewell_counts_for_one_leadership() {
+        let volatile = VolatileState::default();
+        let (id, state) = one_worker();
         let begun = Instant::now();
         volatile.begin(begun);
         let leaves = NodeReport {
@@ -293,16 +298,7 @@ mod tests {
     #[test]
     fn a_heartbeat_from_an_earlier_leadership_does_not_shorten_the_grace() {
         let volatile = VolatileState::default();
-        let node = node(1, Role::Worker);
-        let id = node.id.clone();
-        let state = State::restore(
-            Version(1),
-            None,
-            vec![node],
-            Vec::new(),
-            Vec::new(),
-            Vec::new(),
-        );
+        let (id, state) = one_worker();
         let ended = Instant::now();
         volatile.end();
         volatile.take([(&id, &NodeReport::default())].into_iter(), ended);
