@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use swarmlet_core::model::{FileKind, Network, Node, NodeId, Service, StoredFile, Task, Volume};
+use swarmlet_core::model::{
+    Deployment, FileKind, Network, Node, NodeId, Service, StoredFile, Task, Volume,
+};
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
 use swarmlet_proto::v1;
@@ -23,6 +25,10 @@ use tonic::{Code, Response, Status};
 /// Deadline for requests to the cluster. A leader is elected within 2 s, and managers give up
 /// a write without a quorum after 2 s, so a longer wait would not help.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(15);
+
+/// How long a request is repeated: elections take 2 s, a restart of the daemon 10 s.
+const REPEAT_FOR: Duration = Duration::from_secs(30);
+const REPEAT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Metadata key in replies of a manager that could not reach the other managers.
 const STALE_KEY: &str = "x-swarmlet-stale";
@@ -68,6 +74,14 @@ pub(crate) enum ClientError {
     /// The cluster refused the request.
     #[error("{0}")]
     Refused(String),
+    /// The managers have no leader, or the manager is stopping.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The daemon or the leader is older than this command.
+    #[error(
+        "the cluster does not support this request ({0}): the daemons and this command may have different versions"
+    )]
+    Unsupported(String),
     /// The reply is invalid.
     #[error(
         "cannot read the daemon's response ({0}): the daemon and this command may have different \
@@ -236,6 +250,25 @@ impl Client {
         answer.services.into_iter().map(read).collect()
     }
 
+    /// The deployments of a stack, or the latest one of each stack. Each comes with the fields that it changed, by
+    /// service.
+    pub(crate) async fn deployments(
+        &self,
+        stack: Option<&str>,
+    ) -> Result<Vec<(Deployment, BTreeMap<String, String>)>, ClientError> {
+        let stack = stack.map(str::to_owned);
+        let answer = call(
+            self.control()
+                .list_deployments(v1::ListDeploymentsRequest { stack }),
+        )
+        .await?;
+        let views = answer.deployments.into_iter().map(|view| {
+            let deployment = view.deployment.ok_or_else(|| missing("deployment"))?;
+            Ok((read(deployment)?, view.fields))
+        });
+        views.collect()
+    }
+
     /// The tasks of a service and of a node; an empty text selects all.
     pub(crate) async fn tasks(&self, service: &str, node: &str) -> Result<Vec<Task>, ClientError> {
         let request = v1::ListTasksRequest {
@@ -292,6 +325,26 @@ pub(crate) async fn call_within<T>(
     }
 }
 
+/// Makes a request that may be repeated, until its outcome is known.
+///
+/// # Errors
+/// The request is refused, or the cluster stays unreachable.
+pub(crate) async fn repeat<T>(
+    request: impl AsyncFn() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let end = tokio::time::Instant::now() + REPEAT_FOR;
+    loop {
+        match request().await {
+            Err(
+                ClientError::Unavailable(_) | ClientError::Broken(_) | ClientError::Deadline(_),
+            ) if tokio::time::Instant::now() < end => {
+                tokio::time::sleep(REPEAT_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Warns, after a command has printed its output, that the output may be out of date.
 pub(crate) fn warn_of_stale() {
     if STALE_SEEN.load(Ordering::Relaxed) {
@@ -312,12 +365,18 @@ pub(crate) fn status_error(status: &Status) -> ClientError {
         }
         return ClientError::Broken(source.to_string());
     }
+    let text = match status.message() {
+        "" => status.code().description().to_owned(),
+        text => text.to_owned(),
+    };
     match status.code() {
-        Code::Unimplemented => {
-            ClientError::Malformed(format!("unsupported request: {}", status.message()))
+        Code::Unimplemented => ClientError::Unsupported(text),
+        // A leader refuses a forwarded request that it does not know in this way.
+        Code::PermissionDenied if text.ends_with("is not available on this port") => {
+            ClientError::Unsupported(text)
         }
-        code if status.message().is_empty() => ClientError::Refused(code.description().to_owned()),
-        _ => ClientError::Refused(status.message().to_owned()),
+        Code::Unavailable => ClientError::Unavailable(text),
+        _ => ClientError::Refused(text),
     }
 }
 

@@ -1,300 +1,293 @@
-//! Shows the progress of a service's tasks until all of them run and are stable.
+//! Waits for the verdict on services or on a deployment, and shows their progress meanwhile.
 //!
-//! The output is a pure function of the service and its tasks. A terminal shows progress bars; a
-//! file or pipe gets a line for each change.
+//! `core::verdict` decides, and this module only shows. A terminal gets one screen that is updated in place; a file or
+//! pipe gets a line for each change.
 
-mod dependencies;
 mod display;
-mod tally;
-mod watched;
+mod lines;
+mod source;
 
-use std::mem::discriminant;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use swarmlet_core::model::{ServiceId, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
-use swarmlet_proto::v1;
-use tokio::time::Instant;
+use anyhow::{Result, anyhow, bail};
+use swarmlet_core::deployment::first_failure;
+use swarmlet_core::model::{
+    Deployment, DeploymentId, DeploymentState, Failure, ServiceId, Timestamp, printable,
+};
+use swarmlet_core::verdict::{self, Aim, Goal, Report, Verdict};
+use tokio::time::{Instant, sleep};
 
 use crate::args::WaitFlags;
-use crate::client::{Client, ClientError, status_error};
+use crate::client::Client;
 use crate::log_stream::show_last;
 use crate::values::shown_duration;
-use display::Display;
-use tally::{Progress, Rest};
-use watched::Watched;
+use display::{Display, Layout};
+pub(crate) use source::state_of;
+use source::{Answer, Question, Source};
 
-/// How long all tasks must have run before the service counts as converged. Docker waits 5 s. One
-/// second detects a task that exits immediately, and a task that exits later might also exit only
-/// after five seconds.
-const STABLE: Duration = Duration::from_secs(1);
+/// The shortest time between two questions to the leader.
+const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long to wait for a node that can run the tasks before the command reports an error. Longer
-/// than a node needs to reconnect after a change of leader, or a task to free its resources.
-const NO_NODE: Duration = Duration::from_secs(10);
+/// How long a deployment that no command waits for may wait for a node. A group of hosts needs minutes to grow.
+const DETACHED_PATIENCE: Duration = Duration::from_secs(10 * 60);
 
-/// How long to retry a broken stream: elections take 2 s, a restart of the daemon 10 s.
-const RECONNECT: Duration = Duration::from_secs(30);
+/// The number of failed tasks whose last lines are shown.
+const MAX_LOGS: usize = 3;
 
-/// The event to wait for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wait {
-    /// The desired number of tasks runs, of any version.
-    Tasks,
-    /// An update has ended.
-    Update,
-    /// A rollback has ended.
-    Rollback,
-}
-
-/// The change whose effect to wait for.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Since {
-    /// Older versions of the service do not contain the change and are ignored.
-    pub(crate) version: Version,
-    /// Start time of the service's latest update before the change. The result of that update is
-    /// ignored, too.
+/// A service whose verdict is awaited.
+#[derive(Debug, Clone)]
+pub(crate) struct Awaited {
+    pub(crate) id: ServiceId,
+    pub(crate) aim: Aim,
+    /// See [`Goal::earlier_update`].
     pub(crate) earlier_update: Option<Timestamp>,
 }
 
-impl From<Version> for Since {
-    fn from(version: Version) -> Self {
-        Self {
-            version,
+impl Awaited {
+    /// # Errors
+    /// The daemon has sent an invalid identifier.
+    pub(crate) fn new(id: &str, aim: Aim) -> Result<Self> {
+        Ok(Self {
+            id: ServiceId::parse(id)?,
+            aim,
             earlier_update: None,
+        })
+    }
+}
+
+/// A failed verdict, with the commands that help. They are printed below the error.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub(crate) struct Failed {
+    pub(crate) reason: String,
+    pub(crate) advice: Vec<String>,
+}
+
+impl Failed {
+    pub(crate) fn of(failure: &Failure) -> Self {
+        let service = Some(&failure.service).filter(|name| !name.is_empty());
+        let advice = service.map(|name| {
+            format!("`swarmlet service ps {name}` shows its tasks, and `swarmlet service logs {name}` their output.")
+        });
+        Self {
+            reason: failure.reason.clone(),
+            advice: advice.into_iter().collect(),
         }
     }
 }
 
-/// Result of following a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    /// All tasks run.
-    Converged,
-    /// The user pressed Ctrl-C. The cluster continues with the change.
-    Interrupted,
+/// A deployment with its verdict.
+pub(crate) struct Ended {
+    pub(crate) deployment: Deployment,
+    pub(crate) reports: Vec<Report>,
+    /// The rollback that it has asked for.
+    pub(crate) rollback: Option<Deployment>,
 }
 
-/// Why a service will not reach its desired state.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
-struct Failed {
-    reason: String,
-    /// The task that failed last.
-    task: Option<TaskId>,
+/// How long the cluster waits for a node that can run the tasks.
+pub(crate) fn patience(flags: &WaitFlags) -> Duration {
+    match flags.detach {
+        true => DETACHED_PATIENCE,
+        false => verdict::PATIENCE.max(flags.wait_timeout.unwrap_or_default()),
+    }
 }
 
-/// The reason, in Docker's words, if an update ended without being completed.
-fn failed(status: &UpdateStatus, wait: Wait) -> Option<Failed> {
-    let how = match (status.state, wait) {
-        (_, Wait::Tasks) => return None,
-        (UpdateState::Paused, _) => "update paused",
-        (UpdateState::RollbackPaused, _) => "rollback paused",
-        (UpdateState::RollbackCompleted, Wait::Update) => "rolled back",
-        _ => return None,
-    };
-    Some(Failed {
-        reason: format!("service {how}: {}", status.message),
-        task: status.failed_task.clone(),
-    })
-}
-
-/// Shows the progress of a service until it has converged or the user presses Ctrl-C. If its tasks
-/// fail, also shows the last log lines of one of them.
+/// Waits until each service has converged or failed. Returns `None` if the user presses Ctrl-C.
 ///
 /// # Errors
-/// The service cannot converge, did not converge in time, or was removed; or the cluster cannot be
-/// reached.
+/// A service has failed, the time is over, or the cluster cannot be reached.
 pub(crate) async fn follow(
     client: &Client,
-    service: &ServiceId,
-    since: impl Into<Since>,
-    wait: Wait,
+    services: &[Awaited],
     flags: &WaitFlags,
-) -> Result<Outcome> {
-    let mut display = Display::new(flags.quiet);
-    let patience = flags.wait_timeout.is_none().then_some(NO_NODE);
-    let change = Awaited {
-        since: since.into(),
-        wait,
-        patience,
+) -> Result<Option<Vec<Report>>> {
+    let goal = |one: &Awaited| Goal {
+        aim: one.aim,
+        since: Timestamp(0),
+        earlier_update: one.earlier_update,
+        patience: patience(flags),
     };
-    let deadline = flags.wait_timeout.map(|timeout| Instant::now() + timeout);
-    tokio::select! {
-        result = outcome(client, service, &change, &mut display) => {
-            display.end();
-            if let Err(error) = &result
-                && let Some(Failed { task: Some(task), .. }) = error.downcast_ref()
-            {
-                show_last(client, task).await;
-            }
-            result
-        }
-        () = sleep_until(deadline) => {
-            display.end();
-            let timeout = shown_duration(flags.wait_timeout.unwrap_or_default());
-            bail!("not complete within {timeout}: {}", display.standing());
-        }
-        signal = tokio::signal::ctrl_c() => {
-            signal?;
-            display.end();
-            eprintln!("Operation continuing in background.");
-            eprintln!("Use `swarmlet service ps {service}` to check progress.");
-            Ok(Outcome::Interrupted)
+    let goals = services.iter().map(|one| (one.id.clone(), goal(one)));
+    let (layout, check) = match services {
+        [one] => (Layout::Tasks, format!("service ps {}", one.id)),
+        _ => (Layout::Services, "service ls".to_owned()),
+    };
+    let waiting = Waiting {
+        client,
+        flags,
+        layout,
+        check,
+    };
+    let is_over = |answer: &Answer| {
+        answer
+            .reports
+            .iter()
+            .all(|one| one.verdict != Verdict::Open)
+    };
+    let Some(answer) = waiting
+        .until(Question::Services(goals.collect()), is_over)
+        .await?
+    else {
+        return Ok(None);
+    };
+    let failure = first_failure(&answer.reports);
+    explain(client, &answer.reports, failure).await;
+    match failure {
+        Some(failure) => Err(Failed::of(failure).into()),
+        None => Ok(Some(answer.reports)),
+    }
+}
+
+/// A deployment as it is now.
+///
+/// # Errors
+/// Its stack was removed, or the cluster cannot be reached.
+pub(crate) async fn look(client: &Client, id: &DeploymentId) -> Result<Deployment> {
+    let question = Question::Deployment(id.clone());
+    let answer = Source::default().ask(client, &question).await?;
+    answer.deployment.ok_or_else(no_deployment)
+}
+
+/// Waits for the verdict on a deployment, and for the start of the rollback that follows it. Returns `None` if the user
+/// presses Ctrl-C.
+///
+/// # Errors
+/// The time is over, the stack was removed, or the cluster cannot be reached.
+pub(crate) async fn follow_deployment(
+    client: &Client,
+    deployment: &Deployment,
+    flags: &WaitFlags,
+) -> Result<Option<Ended>> {
+    let waiting = Waiting {
+        client,
+        flags,
+        layout: Layout::Services,
+        check: format!("stack history {}", deployment.stack),
+    };
+    let is_over = |answer: &Answer| {
+        answer.deployment.as_ref().is_none_or(|one| {
+            one.state != DeploymentState::Running && (!one.rolls_back || answer.next.is_some())
+        })
+    };
+    let question = Question::Deployment(deployment.id.clone());
+    let Some(answer) = waiting.until(question, is_over).await? else {
+        return Ok(None);
+    };
+    let deployment = answer.deployment.ok_or_else(no_deployment)?;
+    // After a later deployment has started, the reports are about that one.
+    let reports = match answer.next {
+        Some(_) => Vec::new(),
+        None => answer.reports,
+    };
+    explain(client, &reports, deployment.failure.as_ref()).await;
+    let is_rollback = |next: &Deployment| deployment.rolls_back && next.restores.is_some();
+    Ok(Some(Ended {
+        rollback: answer.next.filter(is_rollback),
+        deployment,
+        reports,
+    }))
+}
+
+fn no_deployment() -> anyhow::Error {
+    anyhow!(crate::client::missing("the deployment"))
+}
+
+/// Prints the warnings, the last lines of failed tasks, and the failures other than `main`, which becomes the error.
+async fn explain(client: &Client, reports: &[Report], main: Option<&Failure>) {
+    for warning in reports.iter().flat_map(|report| &report.warnings) {
+        eprintln!("warning: {}", printable(warning));
+    }
+    let Some(main) = main else { return };
+    let failures = || reports.iter().filter_map(Report::failure);
+    let tasks = [main].into_iter().chain(failures());
+    let mut tasks: Vec<_> = tasks.filter(|one| one.task.is_some()).collect();
+    // One task for each service that caused a failure.
+    let mut seen = BTreeSet::new();
+    tasks.retain(|one| seen.insert(&one.service));
+    for task in tasks
+        .iter()
+        .filter_map(|one| one.task.as_ref())
+        .take(MAX_LOGS)
+    {
+        show_last(client, task).await;
+    }
+    for report in reports
+        .iter()
+        .filter(|one| one.progress.name != main.service)
+    {
+        if let Some(other) = report.failure().filter(|other| *other != main) {
+            eprintln!("Error: {}", printable(&other.reason));
         }
     }
 }
 
-/// The event to wait for, and the time limits.
-struct Awaited {
-    since: Since,
-    wait: Wait,
-    /// How long to wait if no node can run the tasks; `None` sets no limit.
-    patience: Option<Duration>,
+/// A command that waits.
+struct Waiting<'a> {
+    client: &'a Client,
+    flags: &'a WaitFlags,
+    layout: Layout,
+    /// The command that shows the progress later.
+    check: String,
 }
 
-/// Waits until the service has converged, or cannot.
-async fn outcome(
-    client: &Client,
-    service: &ServiceId,
-    change: &Awaited,
-    display: &mut Display,
-) -> Result<Outcome> {
-    tokio::select! {
-        result = watch(client, service, change, display) => result,
-        failed = dependencies::failure(client, service) => Err(failed.into()),
-    }
-}
-
-async fn watch(
-    client: &Client,
-    service: &ServiceId,
-    change: &Awaited,
-    display: &mut Display,
-) -> Result<Outcome> {
-    let mut broken_since: Option<Instant> = None;
-    let mut rest: Option<(Rest, Instant)> = None;
-    loop {
-        let error = match stream(client, service, change, display, &mut rest).await {
-            Ok(()) => return Ok(Outcome::Converged),
-            Err(Watch::Ended(error)) => return Err(error),
-            Err(Watch::Broken { error, progressed }) => {
-                if progressed {
-                    broken_since = None;
-                }
-                error
+impl Waiting<'_> {
+    /// Asks until an answer ends the wait. Returns `None` if the user presses Ctrl-C.
+    async fn until(
+        &self,
+        question: Question,
+        is_over: impl Fn(&Answer) -> bool,
+    ) -> Result<Option<Answer>> {
+        let mut display = Display::new(self.layout, self.flags);
+        let timeout = self.flags.wait_timeout;
+        let late = async {
+            match timeout {
+                Some(timeout) => sleep(timeout).await,
+                None => std::future::pending().await,
             }
         };
-        // The tasks may have failed while the stream was broken.
-        rest = None;
-        if broken_since.get_or_insert_with(Instant::now).elapsed() > RECONNECT {
-            bail!("lost the progress of the service: {error}");
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
-}
-
-/// Why watching stopped.
-enum Watch {
-    /// Permanently.
-    Ended(anyhow::Error),
-    /// Temporarily, for example because the leader changed or the daemon restarts.
-    Broken {
-        error: ClientError,
-        progressed: bool,
-    },
-}
-
-async fn stream(
-    client: &Client,
-    service: &ServiceId,
-    change: &Awaited,
-    display: &mut Display,
-    rest: &mut Option<(Rest, Instant)>,
-) -> Result<(), Watch> {
-    let request = v1::WatchServiceRequest {
-        service_id: service.to_string(),
-    };
-    let broken = |error| Watch::Broken {
-        error,
-        progressed: false,
-    };
-    let opened = client.control().watch_service(request).await;
-    let mut stream = opened
-        .map_err(|status| broken(status_error(&status)))?
-        .into_inner();
-    let mut watched = Watched::default();
-    loop {
-        let settled_at = rest.as_ref().and_then(|(rest, since)| {
-            let length = match rest {
-                Rest::Complete => Some(STABLE),
-                Rest::NoNode(_) => change.patience,
-            };
-            length.map(|length| *since + length)
-        });
-        let message = tokio::select! {
-            message = stream.message() => message,
-            () = sleep_until(settled_at) => {
-                if let Some((Rest::NoNode(reason), _)) = rest {
-                    return Err(Watch::Ended(anyhow::Error::msg(reason.clone())));
-                }
-                display.converged();
-                return Ok(());
+        tokio::select! {
+            answer = self.poll(question, is_over, &mut display) => {
+                display.end();
+                answer.map(Some)
             }
-        };
-        let message = message
-            .and_then(|message| {
-                message.ok_or_else(|| tonic::Status::unavailable("the stream ended"))
-            })
-            .map_err(|status| Watch::Broken {
-                error: status_error(&status),
-                progressed: true,
-            })?;
-        let version = message.version;
-        watched.take(message).map_err(Watch::Ended)?;
-        if version < change.since.version.0 {
-            continue;
+            () = late => {
+                display.end();
+                let timeout = shown_duration(timeout.unwrap_or_default());
+                bail!(Failed {
+                    reason: format!("not complete within {timeout}: {}", display.standing()),
+                    advice: vec![format!("The change continues: `swarmlet {}` shows its progress.", self.check)],
+                });
+            }
+            signal = tokio::signal::ctrl_c() => {
+                signal?;
+                display.end();
+                eprintln!("Operation continuing in background.");
+                eprintln!("Use `swarmlet {}` to check progress.", self.check);
+                Ok(None)
+            }
         }
-        let progress = progress(&watched, change.since, change.wait).map_err(Watch::Ended)?;
-        display.update(&progress);
-        if progress.is_done() {
-            display.converged();
-            return Ok(());
+    }
+
+    async fn poll(
+        &self,
+        mut question: Question,
+        is_over: impl Fn(&Answer) -> bool,
+        display: &mut Display,
+    ) -> Result<Answer> {
+        let mut source = Source::default();
+        loop {
+            let asked = Instant::now();
+            let answer = source.ask(self.client, &question).await?;
+            question.begin_at(answer.now);
+            if answer.next.is_none() {
+                display.update(&answer.reports);
+            }
+            if is_over(&answer) {
+                return Ok(answer);
+            }
+            // A manager that needs long for an answer gets as much time for its other work.
+            sleep(PAUSE.max(asked.elapsed().min(PAUSE * 10))).await;
         }
-        let now = progress.rest();
-        // The text may change while the reason is the same.
-        let goes_on = |(before, _): &(Rest, Instant)| {
-            now.as_ref().map(discriminant) == Some(discriminant(before))
-        };
-        let since = rest.take().filter(goes_on).map(|(_, since)| since);
-        *rest = now.map(|now| (now, since.unwrap_or_else(Instant::now)));
     }
 }
-
-fn progress(watched: &Watched, since: Since, wait: Wait) -> Result<Progress> {
-    let service = watched.service()?;
-    if service.removing {
-        bail!("service {} was removed in the meantime", service.spec.name);
-    }
-    let update = service.update_status.as_ref();
-    let update = update.filter(|status| Some(status.started_at) != since.earlier_update);
-    if let Some(failed) = update.and_then(|status| failed(status, wait)) {
-        return Err(failed.into());
-    }
-    let mut progress = Progress::of(service, &watched.tasks, &watched.down, wait);
-    progress.nowhere.clone_from(&watched.nowhere);
-    match progress.given_up() {
-        Some(failed) => Err(failed.into()),
-        None => Ok(progress),
-    }
-}
-
-async fn sleep_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        None => std::future::pending().await,
-    }
-}
-
-#[cfg(test)]
-mod tests;

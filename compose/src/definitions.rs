@@ -11,12 +11,6 @@ use crate::item::Item;
 /// The network of services that name none.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
 
-/// Whether something with these labels belongs to a stack.
-#[must_use]
-pub fn is_of(labels: &BTreeMap<String, String>, stack: &str) -> bool {
-    labels.get(NAMESPACE_LABEL).is_some_and(|own| own == stack)
-}
-
 const COMMON: [&str; 4] = ["name", "external", "labels", "driver"];
 const NETWORK: [&str; 6] = [
     "internal",

@@ -50,10 +50,9 @@ mod values;
 mod variables;
 mod yaml;
 
-pub use definitions::is_of;
 pub use message::{Errors, Message, Position};
 pub use paths::Found;
-pub use project::{Service, Stack, stack};
+pub use project::{Service, Stack, name, stack};
 pub use sources::{ReadFile, Source};
-pub use swarmlet_core::model::NAMESPACE_LABEL;
+pub use swarmlet_core::model::{NAMESPACE_LABEL, is_of};
 pub use values::{duration, nano_cpus, permissions, proxy_protocol, setting, size, words};

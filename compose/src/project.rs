@@ -135,6 +135,19 @@ pub fn stack(source: &Source, read: &ReadFile<'_>) -> Result<Stack, Errors> {
     Ok(Stack { warnings, ..stack })
 }
 
+/// The name that [`stack`] gives the stack, even if the rest of the files has mistakes. `None` without a readable file.
+#[must_use]
+pub fn name(source: &Source, read: &ReadFile<'_>) -> Option<String> {
+    let log = Log::default();
+    let found = files(source, read, &log)?;
+    let documents = found
+        .texts
+        .iter()
+        .map(|(path, text)| parse(path, text, &log));
+    let documents: Vec<Node> = documents.collect::<Option<_>>()?;
+    stack_name(source, &documents, &found.variables, &found.directory, &log)
+}
+
 /// Reads and merges the files. `None` after an error.
 fn load(source: &Source, read: &ReadFile<'_>, log: &Log) -> Option<Stack> {
     let Files {

@@ -1,6 +1,6 @@
 //! What `apply` returns: the objects that a command changed.
 
-use crate::model::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::model::{DeploymentId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 
 /// An object that a command changed. The object itself is in the state, unless it was deleted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +21,8 @@ pub enum Changed {
     Certificate(String),
     /// A service was added, changed or removed.
     Service(ServiceId),
+    /// A deployment started, got its verdict, or left the history.
+    Deployment(DeploymentId),
     /// A task was added, changed or removed.
     Task(TaskId),
 }

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 
 use crate::model::{
-    AcmeAccount, Certificate, Cluster, ClusterSpec, FileId, FileKind, FileSpec, JoinSecret, Leader,
-    ManagerInfo, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, NodeState,
-    Notice, PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec, TaskId, TaskState,
-    TaskStatus, Timestamp, UpdateState, Version,
+    AcmeAccount, Certificate, Cluster, ClusterSpec, DeploymentEnd, DeploymentId, FileId, FileKind,
+    FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec, NewDeployment, Node,
+    NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem, Problem, RestartHistory,
+    Role, ServiceId, ServiceSpec, StackChange, TaskId, TaskState, TaskStatus, Timestamp,
+    UpdateState, Version,
 };
 
 /// The content of one log entry: commands that were collected for a few milliseconds, because writing one to disk
@@ -301,6 +302,30 @@ pub enum Command {
     DeleteService {
         /// The service.
         id: ServiceId,
+    },
+
+    /// Adds a change to a deployment that has not started.
+    StageChange {
+        /// The deployment.
+        id: DeploymentId,
+        /// The number of changes before this one.
+        position: u32,
+        /// The change.
+        change: Box<StackChange>,
+    },
+    /// Drops the changes of a deployment that will not start.
+    DiscardStaged {
+        /// The deployment.
+        id: DeploymentId,
+    },
+    /// Applies all staged changes of a deployment, or none.
+    StartDeployment(Box<NewDeployment>),
+    /// Records the verdict on a deployment.
+    EndDeployment(Box<DeploymentEnd>),
+    /// Removes the deployments of a stack that has no service any more.
+    ForgetStack {
+        /// The stack's name.
+        stack: String,
     },
 
     /// Creates a task.

@@ -16,6 +16,7 @@
 //!   them.
 //! - [`scheduler`] chooses a node for each task. Its `dependencies` holds back new specifications until other services
 //!   are ready.
+//! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
 //! - [`drain`] decides when a task may stop.
 //! - [`rebalance`] decides which tasks move.
 //! - [`liveness`] decides which nodes are ready, unknown or down.
@@ -53,6 +54,7 @@ pub mod clock;
 pub mod command;
 mod deadline;
 pub mod decision;
+pub mod deployment;
 pub mod diagnosis;
 pub mod divergence;
 pub mod drain;
@@ -83,5 +85,6 @@ pub mod seats;
 pub mod state;
 #[cfg(test)]
 mod testing;
+pub mod verdict;
 
 pub use deadline::next_deadline;

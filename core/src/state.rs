@@ -1,5 +1,6 @@
 //! The replicated state: every object of the cluster, by identifier.
 
+mod deployments;
 mod load;
 mod mark;
 mod tasks;
@@ -10,8 +11,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use crate::model::{
-    AcmeAccount, Certificate, Cluster, FileId, FileKind, Leader, Network, NetworkId, Node, NodeId,
-    Role, Service, ServiceAddress, ServiceId, StoredFile, Task, TaskId, Timestamp, Version, Volume,
+    AcmeAccount, Certificate, Cluster, Deployment, DeploymentId, FileId, FileKind, Leader, Network,
+    NetworkId, Node, NodeId, Role, Service, ServiceAddress, ServiceId, Staged, StoredFile, Task,
+    TaskId, Timestamp, Version, Volume,
 };
 
 pub(crate) use load::{Load, host_ports};
@@ -37,6 +39,8 @@ pub struct State {
     /// By name.
     pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,
     pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
+    pub(crate) deployments: BTreeMap<DeploymentId, Arc<Deployment>>,
+    pub(crate) staged: BTreeMap<DeploymentId, Arc<Staged>>,
     tasks: Tasks,
 }
 

@@ -35,16 +35,19 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 50] = [
+const RULES: [(&str, Callers); 54] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
     ("/swarmlet.v1.Control/CreateFile", Callers::Managers),
     ("/swarmlet.v1.Control/CreateNetwork", Callers::Managers),
     ("/swarmlet.v1.Control/CreateService", Callers::Managers),
+    ("/swarmlet.v1.Control/Deploy", Callers::Managers),
     ("/swarmlet.v1.Control/InspectCluster", Callers::Managers),
     ("/swarmlet.v1.Control/JoinToken", Callers::Managers),
+    ("/swarmlet.v1.Control/Judge", Callers::Managers),
     ("/swarmlet.v1.Control/ListCertificates", Callers::Managers),
+    ("/swarmlet.v1.Control/ListDeployments", Callers::Managers),
     ("/swarmlet.v1.Control/ListFiles", Callers::Managers),
     ("/swarmlet.v1.Control/ListNetworks", Callers::Managers),
     ("/swarmlet.v1.Control/ListNodes", Callers::Managers),
@@ -62,6 +65,7 @@ const RULES: [(&str, Callers); 50] = [
     ("/swarmlet.v1.Control/RenewCertificate", Callers::Managers),
     ("/swarmlet.v1.Control/ResolveImage", Callers::Managers),
     ("/swarmlet.v1.Control/RollbackService", Callers::Managers),
+    ("/swarmlet.v1.Control/RollbackStack", Callers::Managers),
     ("/swarmlet.v1.Control/SetAuthority", Callers::Managers),
     ("/swarmlet.v1.Control/UpdateCluster", Callers::Managers),
     ("/swarmlet.v1.Control/UpdateNode", Callers::Managers),

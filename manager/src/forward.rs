@@ -53,9 +53,10 @@ const LEADERLESS_WAIT: Duration = Duration::from_millis(100);
 
 /// Read-only calls. Without a leader, this manager answers them from its own replica, and marks the answer as
 /// possibly stale.
-const READS: [&str; 6] = [
+const READS: [&str; 7] = [
     "/swarmlet.v1.Control/InspectCluster",
     "/swarmlet.v1.Control/ListCertificates",
+    "/swarmlet.v1.Control/ListDeployments",
     "/swarmlet.v1.Control/ListNetworks",
     "/swarmlet.v1.Control/ListNodes",
     "/swarmlet.v1.Control/ListServices",

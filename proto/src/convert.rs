@@ -9,6 +9,7 @@ mod cluster;
 mod command;
 mod comparable;
 mod container;
+mod deployment;
 mod edit;
 mod endpoints;
 mod engine;

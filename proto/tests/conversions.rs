@@ -70,10 +70,15 @@ const fn variants() -> usize {
             | Command::SetNotice { .. }
             | Command::SetInstance { .. }
             | Command::Autoscale { .. }
+            | Command::StageChange { .. }
+            | Command::DiscardStaged { .. }
+            | Command::StartDeployment(_)
+            | Command::EndDeployment(_)
+            | Command::ForgetStack { .. }
             | Command::KeepTask { .. } => {}
         }
     }
-    44
+    49
 }
 
 #[test]
@@ -119,6 +124,15 @@ proptest! {
         let parts = (version, cluster, nodes, networks, stored, services, tasks);
         let other = arbitrary::restore(parts);
         prop_assert_eq!(encode_snapshot(&other), bytes);
+    }
+
+    #[test]
+    fn deployments_read_back(
+        deployment in arbitrary::deployment::deployment(),
+        staged in arbitrary::deployment::staged(),
+    ) {
+        let state = swarmlet_core::state::State::default().with_deployments(vec![deployment], vec![staged]);
+        prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(crate) struct ExecArgs {
     #[arg(long)]
     pub(crate) privileged: bool,
     /// Id, id prefix or name (SERVICE.SLOT) of a task, or a service: then one of its running tasks,
-    /// on this node if possible
+    /// on this node if possible. In the directory of a Compose file, its names work too
     #[arg(value_name = "TASK|SERVICE")]
     pub(crate) target: String,
     /// Command to run, with its arguments

@@ -27,9 +27,9 @@ pub(crate) struct ServiceLogsArgs {
 pub(crate) struct StackLogsArgs {
     #[command(flatten)]
     pub(crate) flags: LogFlags,
-    /// Name of the stack
+    /// Name of the stack [default: that of the Compose file in this directory]
     #[arg(value_name = "STACK")]
-    pub(crate) name: String,
+    pub(crate) name: Option<String>,
     /// Services to show, by their names in the Compose file or in the cluster [default: all]
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,

@@ -64,8 +64,8 @@ pub(crate) use service::{
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{
-    ComposeFlags, StackCommand, StackDeployArgs, StackLsArgs, StackPsArgs, StackRmArgs,
-    StackServicesArgs,
+    ComposeFlags, StackCommand, StackDeployArgs, StackHistoryArgs, StackLsArgs, StackPsArgs,
+    StackRmArgs, StackRollbackArgs, StackServicesArgs,
 };
 pub(crate) use top::TopArgs;
 pub(crate) use update::{ServiceRollbackArgs, ServiceUpdateArgs};

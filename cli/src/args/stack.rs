@@ -1,10 +1,10 @@
-//! `stack deploy/config/ls/services/ps/logs/rm`.
+//! The `stack` commands.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{DryRunFlags, ImageFlags, ListFlags, StackLogsArgs, WaitFlags};
+use super::{DryRunFlags, ExecArgs, ImageFlags, ListFlags, StackLogsArgs, WaitFlags};
 
 /// Commands on stacks.
 #[derive(Debug, Subcommand)]
@@ -25,6 +25,15 @@ pub(crate) enum StackCommand {
     Ps(StackPsArgs),
     /// Show the logs of a stack, sorted by time
     Logs(StackLogsArgs),
+    /// Run a command in a service of the Compose file in this directory
+    Exec(ExecArgs),
+    /// List the deployments of a stack, with their results
+    History(StackHistoryArgs),
+    /// Return a stack to an earlier deployment
+    ///
+    /// Services, secrets and configs go back together. Jobs and migrations do not run again, and no
+    /// volume is removed.
+    Rollback(StackRollbackArgs),
     /// Remove stacks with their services and networks
     #[command(visible_aliases = ["remove", "down"])]
     Rm(StackRmArgs),
@@ -60,6 +69,9 @@ pub(crate) struct StackDeployArgs {
     /// Remove services of the stack that the files no longer have
     #[arg(long, help_heading = "Compose files")]
     pub(crate) prune: bool,
+    /// Return to the last deployment that succeeded if this one fails; the exit code stays 1
+    #[arg(long, help_heading = "Waiting")]
+    pub(crate) rollback_on_failure: bool,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) images: ImageFlags,
     #[command(flatten, next_help_heading = "Dry run")]
@@ -80,9 +92,9 @@ pub(crate) struct StackLsArgs {
 pub(crate) struct StackServicesArgs {
     #[command(flatten)]
     pub(crate) printed: ListFlags,
-    /// Name of the stack
+    /// Name of the stack [default: that of the Compose file in this directory]
     #[arg(value_name = "STACK")]
-    pub(crate) name: String,
+    pub(crate) name: Option<String>,
 }
 
 /// `stack ps`.
@@ -93,9 +105,33 @@ pub(crate) struct StackPsArgs {
     pub(crate) no_trunc: bool,
     #[command(flatten)]
     pub(crate) printed: ListFlags,
-    /// Name of the stack
+    /// Name of the stack [default: that of the Compose file in this directory]
     #[arg(value_name = "STACK")]
-    pub(crate) name: String,
+    pub(crate) name: Option<String>,
+}
+
+/// `stack history`.
+#[derive(Debug, Args)]
+pub(crate) struct StackHistoryArgs {
+    #[command(flatten)]
+    pub(crate) printed: ListFlags,
+    /// Name of the stack [default: that of the Compose file in this directory]
+    #[arg(value_name = "STACK")]
+    pub(crate) name: Option<String>,
+}
+
+/// `stack rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct StackRollbackArgs {
+    /// Number of the deployment to return to [default: after a failure the last success, else the
+    /// success before it]
+    #[arg(long, value_name = "N")]
+    pub(crate) to: Option<u32>,
+    /// Name of the stack [default: that of the Compose file in this directory]
+    #[arg(value_name = "STACK")]
+    pub(crate) name: Option<String>,
+    #[command(flatten, next_help_heading = "Waiting")]
+    pub(crate) wait: WaitFlags,
 }
 
 /// `stack rm`.

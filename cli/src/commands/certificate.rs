@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use swarmlet_core::model::{AcmeAuthority, PortTls, ServiceSpec};
+use swarmlet_core::model::{AcmeAuthority, PortTls};
+use swarmlet_core::verdict::Report;
 use swarmlet_proto::v1;
 
 use super::Failures;
@@ -38,11 +39,15 @@ pub(crate) async fn run(command: CertificateCommand, client: &Client) -> Result<
 ///
 /// # Errors
 /// The cluster cannot be reached.
-pub(super) async fn follow(spec: &ServiceSpec, flags: &WaitFlags, client: &Client) -> Result<()> {
-    let names: BTreeSet<String> = spec.tls().flat_map(|tls| tls.names.clone()).collect();
-    if names.is_empty() {
+pub(super) async fn follow(report: &Report, flags: &WaitFlags, client: &Client) -> Result<()> {
+    let served = || report.ports.iter().filter(|port| port.has_tls);
+    if served().next().is_none() {
         return Ok(());
     }
+    let mut spec = client.service(&report.progress.name).await?.spec;
+    spec.ports
+        .retain(|port| served().any(|one| one.published == port.published));
+    let names: BTreeSet<String> = spec.tls().flat_map(|tls| tls.names.clone()).collect();
     let patience = flags.wait_timeout.unwrap_or(PATIENCE);
     let is_awaited = |row: &CertificateRow| row.ordering && !row.valid;
     for row in settled(&names, is_awaited, patience, client).await? {

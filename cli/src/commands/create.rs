@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use swarmlet_core::model::{ServiceId, Version};
+use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
@@ -11,7 +11,7 @@ use super::{certificate, plan, registry_auth, warn};
 use crate::args::CreateArgs;
 use crate::client::{Client, call};
 use crate::output::print;
-use crate::progress::{self, Outcome, Wait};
+use crate::progress::{self, Awaited};
 use crate::spec::service_spec;
 
 /// Creates a service, prints its identifier and shows the progress of its
@@ -38,12 +38,10 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
     warn(&answer.warnings);
     print(&format!("{}\n", answer.id))?;
     if !args.flags.wait.detach {
-        let id = ServiceId::parse(&answer.id)?;
-        let since = Version(answer.version);
-        let outcome = progress::follow(client, &id, since, Wait::Tasks, &args.flags.wait).await?;
-        if outcome == Outcome::Converged && spec.tls().next().is_some() {
-            let spec = client.service(&answer.id).await?.spec;
-            certificate::follow(&spec, &args.flags.wait, client).await?;
+        let awaited = [Awaited::new(&answer.id, Aim::Tasks)?];
+        let reports = progress::follow(client, &awaited, &args.flags.wait).await?;
+        for report in reports.iter().flatten() {
+            certificate::follow(report, &args.flags.wait, client).await?;
         }
     }
     Ok(ExitCode::SUCCESS)

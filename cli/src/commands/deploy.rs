@@ -1,129 +1,225 @@
-//! `stack deploy`: creates or updates what the Compose files describe.
+//! `stack deploy`: turns what the Compose files describe into one deployment.
 //!
 //! ```text
-//! check of all changes ─→ networks and files ─→ services ─→ progress of their tasks
+//! files ─→ changes ─→ the leader accepts all or none ─→ verdict
 //! ```
 //!
-//! A stack is not an object in the state. It consists of the services, networks, secrets and configs with the same
-//! label `com.docker.stack.namespace`. This command creates or updates them with the same calls as `network create` and
-//! `service update`, so the same rules apply.
-//!
-//! A deployment is many requests. They are first sent as a plan (`core::plan`) that only checks them. If the cluster
-//! refuses one, nothing has changed. The cluster starts the tasks in the order of `depends_on`.
+//! This command only finds the changes and shows the result. `core::deployment` has the design.
 
 mod files;
 mod hidden;
 mod images;
+mod one_by_one;
+pub(super) mod outcome;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use ring::rand::SystemRandom;
 use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::edit;
-use swarmlet_core::model::{
-    PortMode, Protocol, Service, ServiceId, ServiceSpec, Timestamp, Version,
-};
+use swarmlet_core::model::{DeploymentId, Service, ServiceId, ServiceSpec};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::{certificate, plan, warn};
-use crate::args::StackDeployArgs;
-use crate::client::{Client, call};
-use crate::output::print;
-use crate::progress::{self, Outcome, Since, Wait};
+use super::{plan, warn};
+use crate::args::{StackDeployArgs, WaitFlags};
+use crate::client::{Client, ClientError, call, repeat};
+use crate::progress;
 use files::Files;
 
-/// A service that was changed, and whose tasks are to run.
-struct Changed {
-    name: String,
-    id: ServiceId,
-    since: Since,
-    wait: Wait,
+/// What a deployment asks for.
+struct Changes<'a> {
+    networks: Vec<v1::CreateNetworkRequest>,
+    files: Files<'a>,
+    pruned: Vec<Service>,
+    services: Vec<Put>,
 }
 
-/// Deploys a stack, and shows the progress of its services.
+/// A service of the files.
+struct Put {
+    spec: ServiceSpec,
+    images: Option<v1::ImageQuery>,
+    /// `None` if it does not exist yet.
+    id: Option<ServiceId>,
+}
+
+/// Deploys a stack, and waits for the verdict.
 ///
 /// # Errors
-/// An error for the user. Nothing was changed, unless others have changed the cluster at the same time.
+/// The cluster has refused the deployment, and nothing has changed; or the deployment has failed.
 pub(super) async fn deploy(
     stack: Stack,
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<ExitCode> {
-    let networks = new_networks(&stack, client).await?;
-    let (existing, unused) = services(&stack, client).await?;
-    let running = existing.values().map(|service| &service.spec);
-    if let Some(error) = hidden::error(&stack.filled, running) {
-        bail!("{error}");
-    }
-    let files = Files::compare(&stack, client).await?;
-    let images = images::ask(&stack, &args.images, client).await?;
-    let mut changes = Vec::new();
-    for service in &stack.services {
-        let mut spec = service.spec.clone();
-        let container = &mut spec.task.containers[0];
-        let image = images.get(&container.image).cloned().unwrap_or_default();
-        container.registry_auth = image.auth;
-        let name = spec.name.clone();
-        let change = change(spec, image.query, existing.get(&name));
-        changes.push((name, change));
-    }
-    let pruned = unused.iter().filter(|_| args.prune).map(removal);
-    let first = networks.iter().cloned().map(Change::CreateNetwork);
-    let first = first
-        .chain(files.planned())
-        .chain(pruned.map(Change::RemoveService))
-        .collect::<Vec<_>>();
-    let services = changes.iter().map(|(_, change)| change.clone());
-    let services: Vec<Change> = services.collect();
-    // At first, users look for the data in their own directories.
-    if args.plan.dry_run || existing.is_empty() {
-        for note in &stack.notes {
-            eprintln!("{note}");
-        }
-    }
+    let changes = Changes::find(&stack, args, client).await?;
     if args.plan.dry_run {
-        let all = first.into_iter().chain(services).chain(files.removed());
-        return plan::show(all.collect(), &args.plan, client).await;
+        let all = changes.all(changes.files.planned()).collect();
+        return plan::show_stack(Some(stack.name.clone()), all, &args.plan, client).await;
     }
-    plan::check(first, services, client).await?;
-    for request in networks {
-        let name = request.spec.clone().unwrap_or_default().name;
-        call(client.control().create_network(request)).await?;
-        print(&format!("Network  {name}  created\n"))?;
+    let id = new_id()?;
+    match send(&id, &stack.name, &changes, args, client).await {
+        Err(ClientError::Unsupported(_)) => return one_by_one::deploy(changes, args, client).await,
+        sent => sent?,
     }
-    files.create(client).await?;
-    // First, because a renamed service gets the ports and volumes of the old one.
-    remove(unused, args, client).await?;
-    // The cluster starts each service once those that it depends on are ready.
-    let mut changed = Vec::new();
-    let mut warnings = BTreeSet::new();
-    for (name, change) in changes {
-        changed.extend(apply(name, change, &mut warnings, client).await?);
-    }
-    files.remove(client).await?;
-    for one in changed {
-        if !follow(&one, args, client).await? {
-            break;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
+    let names = changes.services.iter().map(|put| put.spec.name.as_str());
+    outcome::follow(&id, &names.collect::<Vec<_>>(), &args.wait, client).await
 }
 
-/// Removes the services that are no longer in the files, or warns about them.
-async fn remove(unused: Vec<Service>, args: &StackDeployArgs, client: &Client) -> Result<()> {
-    for old in unused {
-        let name = &old.spec.name;
-        if args.prune {
-            call(client.control().remove_service(removal(&old))).await?;
-            print(&format!("Service  {name}  removed\n"))?;
-        } else {
-            eprintln!("warning: service {name} is no longer in the files: --prune removes it");
-        }
+/// Sends the changes in requests of limited size. The last one starts the deployment.
+async fn send(
+    id: &DeploymentId,
+    stack: &str,
+    changes: &Changes<'_>,
+    args: &StackDeployArgs,
+    client: &Client,
+) -> Result<(), ClientError> {
+    let parts = plan::in_parts(changes.all(changes.files.requests()));
+    let last = parts.len() - 1;
+    let (mut position, mut warnings) = (0, BTreeSet::new());
+    for (number, changes) in parts.into_iter().enumerate() {
+        let request = v1::DeployRequest {
+            id: id.to_string(),
+            stack: stack.to_owned(),
+            position: u32::try_from(position).unwrap_or(u32::MAX),
+            changes,
+            start: (number == last).then(|| v1::DeploymentStart {
+                rolls_back: args.rollback_on_failure,
+                ..start(&args.wait)
+            }),
+        };
+        let answer = repeat(async || call(client.control().deploy(request.clone())).await).await?;
+        warn_once(answer.warnings, &mut warnings);
+        position += request.changes.len();
     }
     Ok(())
+}
+
+/// # Errors
+/// The system has no random numbers.
+pub(super) fn new_id() -> Result<DeploymentId> {
+    let bytes = ring::rand::generate::<[u8; 16]>(&SystemRandom::new());
+    let bytes = bytes.map_err(|_| anyhow!("the system random number generator failed"))?;
+    Ok(DeploymentId::from_random(u128::from_le_bytes(
+        bytes.expose(),
+    )))
+}
+
+/// Who starts a deployment, and how long it may wait.
+pub(super) fn start(flags: &WaitFlags) -> v1::DeploymentStart {
+    let mut names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
+    let user = names.find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()));
+    let user = user.unwrap_or_else(|| match rustix::process::getuid() {
+        uid if uid.is_root() => "root".to_owned(),
+        uid => uid.as_raw().to_string(),
+    });
+    let system = rustix::system::uname();
+    v1::DeploymentStart {
+        user: format!("{user}@{}", system.nodename().to_string_lossy()),
+        rolls_back: false,
+        patience_ns: u64::try_from(progress::patience(flags).as_nanos()).unwrap_or(u64::MAX),
+    }
+}
+
+impl<'a> Changes<'a> {
+    /// Compares the files with the cluster, and prints what the user should know.
+    async fn find(stack: &'a Stack, args: &StackDeployArgs, client: &Client) -> Result<Self> {
+        let networks = new_networks(stack, client).await?;
+        let (existing, mut pruned) = services(stack, client).await?;
+        let running = existing.values().map(|service| &service.spec);
+        if let Some(error) = hidden::error(&stack.filled, running) {
+            bail!("{error}");
+        }
+        let files = Files::compare(stack, client).await?;
+        let images = images::ask(stack, &args.images, client).await?;
+        let services = stack.services.iter().map(|service| {
+            let mut spec = service.spec.clone();
+            let container = &mut spec.task.containers[0];
+            let image = images.get(&container.image).cloned().unwrap_or_default();
+            container.registry_auth = image.auth;
+            let old = existing.get(&spec.name);
+            Put::new(spec, image.query, old)
+        });
+        let services = services.collect();
+        // At first, users look for the data in their own directories.
+        if args.plan.dry_run || existing.is_empty() {
+            for note in &stack.notes {
+                eprintln!("{note}");
+            }
+        }
+        if !args.prune {
+            for old in pruned.drain(..) {
+                let name = old.spec.name;
+                eprintln!("warning: service {name} is no longer in the files: --prune removes it");
+            }
+        }
+        Ok(Self {
+            networks,
+            files,
+            pruned,
+            services,
+        })
+    }
+
+    /// What the services depend on. A renamed service gets the ports and volumes of the one that is pruned.
+    fn before_services(&self, files: impl Iterator<Item = Change>) -> impl Iterator<Item = Change> {
+        let networks = self.networks.iter().cloned().map(Change::CreateNetwork);
+        let pruned = self.pruned.iter().map(removal).map(Change::RemoveService);
+        networks.chain(files).chain(pruned)
+    }
+
+    /// All changes in their order, with these requests for the files that have changed.
+    fn all(&self, files: impl Iterator<Item = Change>) -> impl Iterator<Item = Change> {
+        let services = self.services.iter().map(Put::request);
+        self.before_services(files)
+            .chain(services)
+            .chain(self.files.removed())
+    }
+}
+
+impl Put {
+    /// Warns about what the specification undoes.
+    fn new(mut spec: ServiceSpec, images: Option<v1::ImageQuery>, old: Option<&Service>) -> Self {
+        if let Some(old) = old {
+            // The port was probably added with `service update`.
+            if let (Some(tls), None) = (old.spec.tls().next(), spec.tls().next()) {
+                eprintln!(
+                    "warning: this deployment ends HTTPS for {} of service {}: to keep it, add a port with x-tls to the file",
+                    tls.names.join(", "),
+                    spec.name
+                );
+            }
+            for undone in edit::undone(&old.spec, &spec) {
+                eprintln!("warning: {undone}");
+            }
+            // Earlier `service update --force` commands do not count as a change of the file.
+            spec.task.force_update = old.spec.task.force_update;
+        }
+        let id = old.map(|old| old.id.clone());
+        Self { spec, images, id }
+    }
+
+    fn request(&self) -> Change {
+        let Some(id) = &self.id else {
+            return Change::CreateService(self.creation());
+        };
+        Change::UpdateService(v1::UpdateServiceRequest {
+            id: id.to_string(),
+            change: Some(Asked::Spec((&self.spec).into())),
+            images: self.images.clone(),
+            ..v1::UpdateServiceRequest::default()
+        })
+    }
+
+    fn creation(&self) -> v1::CreateServiceRequest {
+        v1::CreateServiceRequest {
+            spec: Some((&self.spec).into()),
+            images: self.images.clone(),
+        }
+    }
 }
 
 fn removal(service: &Service) -> v1::RemoveServiceRequest {
@@ -179,111 +275,10 @@ async fn services(
     Ok((existing, unused))
 }
 
-/// The request that creates or updates a service.
-fn change(mut spec: ServiceSpec, images: Option<v1::ImageQuery>, old: Option<&Service>) -> Change {
-    let Some(old) = old else {
-        let spec = Some((&spec).into());
-        return Change::CreateService(v1::CreateServiceRequest { spec, images });
-    };
-    // The port was probably added with `service update`.
-    if let (Some(tls), None) = (old.spec.tls().next(), spec.tls().next()) {
-        eprintln!(
-            "warning: this deployment ends HTTPS for {} of service {}: to keep it, add a port with x-tls to the file",
-            tls.names.join(", "),
-            spec.name
-        );
-    }
-    for undone in edit::undone(&old.spec, &spec) {
-        eprintln!("warning: {undone}");
-    }
-    // Earlier `service update --force` commands do not count as a change of the file.
-    spec.task.force_update = old.spec.task.force_update;
-    Change::UpdateService(v1::UpdateServiceRequest {
-        id: old.id.to_string(),
-        change: Some(Asked::Spec((&spec).into())),
-        images,
-        ..v1::UpdateServiceRequest::default()
-    })
-}
-
 /// Prints each warning once: many services have the same image.
 fn warn_once(warnings: Vec<String>, known: &mut BTreeSet<String>) {
     let new = warnings
         .into_iter()
         .filter(|text| known.insert(text.clone()));
     warn(&new.collect::<Vec<_>>());
-}
-
-/// Sends a request. Returns `None` if it changed nothing.
-async fn apply(
-    name: String,
-    change: Change,
-    warnings: &mut BTreeSet<String>,
-    client: &Client,
-) -> Result<Option<Changed>> {
-    let (id, since, wait, done) = match change {
-        Change::CreateService(request) => {
-            let answer = call(client.control().create_service(request)).await?;
-            warn_once(answer.warnings, warnings);
-            let since = Version(answer.version).into();
-            (answer.id, since, Wait::Tasks, "created")
-        }
-        Change::UpdateService(request) => {
-            let answer = call(client.control().update_service(request)).await?;
-            warn_once(answer.warnings, warnings);
-            if !answer.changed {
-                print(&format!("Service  {name}  unchanged\n"))?;
-                return Ok(None);
-            }
-            let since = Since {
-                version: Version(answer.version),
-                earlier_update: answer.earlier_update_ms.map(Timestamp),
-            };
-            (answer.id, since, Wait::Update, "updated")
-        }
-        _ => return Ok(None),
-    };
-    print(&format!("Service  {name}  {done}\n"))?;
-    let id = ServiceId::parse(&id)?;
-    Ok(Some(Changed {
-        name,
-        id,
-        since,
-        wait,
-    }))
-}
-
-/// Shows the progress of a service. Returns `false` if the user does not want to wait any longer.
-async fn follow(one: &Changed, args: &StackDeployArgs, client: &Client) -> Result<bool> {
-    if args.wait.detach {
-        return Ok(true);
-    }
-    let outcome = progress::follow(client, &one.id, one.since, one.wait, &args.wait).await?;
-    if outcome == Outcome::Interrupted {
-        return Ok(false);
-    }
-    let service = client.service(one.id.as_str()).await?;
-    let ports = service.spec.ports.iter();
-    let ports = ports.filter(|port| port.mode == PortMode::Ingress && port.options.tls.is_none());
-    let (own, open): (Vec<_>, Vec<_>) = ports.partition(|port| port.address.is_some());
-    for (ports, place) in [
-        (open, "of every node"),
-        (own, "of every node, for clients on it"),
-    ] {
-        let ports: Vec<String> = ports
-            .iter()
-            .map(|port| match port.protocol {
-                Protocol::Tcp => port.published.to_string(),
-                Protocol::Udp => format!("{}/udp", port.published),
-            })
-            .collect();
-        if !ports.is_empty() {
-            let (name, ports) = (&one.name, ports.join(", "));
-            print(&format!(
-                "Service  {name}  answers on port {ports} {place}\n"
-            ))?;
-        }
-    }
-    certificate::follow(&service.spec, &args.wait, client).await?;
-    Ok(true)
 }

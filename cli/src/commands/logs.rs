@@ -10,7 +10,7 @@ use swarmlet_compose::NAMESPACE_LABEL;
 use swarmlet_core::model::Service;
 use swarmlet_proto::v1;
 
-use crate::args::{Format, LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs};
+use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskCommand, TaskLogsArgs};
 use crate::client::Client;
 use crate::log_stream::{SILENCE, copy, open};
 use crate::output::{LogForm, LogLines, LogStyle, Out};
@@ -34,24 +34,25 @@ pub(super) async fn service(args: ServiceLogsArgs, client: &Client) -> Result<Ex
     show(&args.flags, wanted, client).await
 }
 
-/// `stack logs`. `services` are those of the stack.
+/// `stack logs`, for the chosen services of a stack or for all. `services` are those that it has.
 ///
 /// # Errors
 /// An error for the user.
 pub(super) async fn stack(
-    args: StackLogsArgs,
+    flags: &LogFlags,
+    (stack, chosen): (&str, &[String]),
     services: &[Service],
     client: &Client,
 ) -> Result<ExitCode> {
-    let label = format!("{NAMESPACE_LABEL}={}", args.name);
-    let chosen = args.services.iter();
+    let label = format!("{NAMESPACE_LABEL}={stack}");
+    let chosen = chosen.iter();
     let wanted = v1::ReadLogsRequest {
         service_names: chosen
-            .map(|given| name_in_stack(given, &args.name, services))
+            .map(|given| name_in_stack(given, stack, services))
             .collect::<Result<_>>()?,
         ..of(label, v1::LogTarget::Label)
     };
-    show(&args.flags, wanted, client).await
+    show(flags, wanted, client).await
 }
 
 /// The full name of a service of a stack, which may be given as in the Compose file.

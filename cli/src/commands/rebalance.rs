@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use swarmlet_core::model::{ServiceId, Version};
+use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
@@ -11,7 +11,7 @@ use super::{Failures, plan};
 use crate::args::RebalanceArgs;
 use crate::client::{Client, call};
 use crate::output::print;
-use crate::progress::{self, Outcome, Wait};
+use crate::progress::{self, Awaited};
 
 /// Moves tasks of services to nodes with fewer tasks, and waits until they run there.
 ///
@@ -41,16 +41,13 @@ pub(super) async fn rebalance(args: &RebalanceArgs, client: &Client) -> Result<E
                     "{}: {} {tasks} to move\n",
                     answer.name, answer.moves
                 ))?;
-                moving.push((ServiceId::parse(&answer.id)?, Version(answer.version)));
+                moving.push(Awaited::new(&answer.id, Aim::Tasks)?);
             }
             Err(error) => failures.note(&error),
         }
     }
-    for (id, version) in moving.into_iter().filter(|_| !args.wait.detach) {
-        let outcome = progress::follow(client, &id, version, Wait::Tasks, &args.wait).await?;
-        if outcome == Outcome::Interrupted {
-            return Ok(ExitCode::SUCCESS);
-        }
+    if !args.wait.detach && !moving.is_empty() {
+        progress::follow(client, &moving, &args.wait).await?;
     }
     failures.result()?;
     Ok(ExitCode::SUCCESS)

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use swarmlet_core::edit::ServiceEdit;
-use swarmlet_core::model::{ImageReference, ServiceId, Timestamp, Version};
+use swarmlet_core::model::{ImageReference, Timestamp};
+use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -13,7 +14,7 @@ use super::{certificate, image_definitions, plan, registry_auth, warn};
 use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};
 use crate::output::print;
-use crate::progress::{self, Outcome, Since, Wait};
+use crate::progress::{self, Awaited};
 use crate::spec::edit;
 
 /// Changes a service and shows the progress while its tasks are replaced.
@@ -41,9 +42,7 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         let request = request(service, edit.clone(), args, client).await?;
         if args.flags.plan.dry_run {
             planned.push(Change::UpdateService(request));
-        } else if send(request, &edit, &args.flags.wait, client).await?
-            == Some(Outcome::Interrupted)
-        {
+        } else if send(request, &edit, &args.flags.wait, client).await? == Outcome::Interrupted {
             ensure!(
                 args.image_definitions.is_none(),
                 "interrupted: the later services of the file were not updated"
@@ -84,51 +83,46 @@ async fn request(
     })
 }
 
-/// Returns `None` with `--detach`.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Done,
+    /// The user has pressed Ctrl-C. The cluster continues with the change.
+    Interrupted,
+}
+
 async fn send(
     request: v1::UpdateServiceRequest,
     edit: &ServiceEdit,
     wait: &WaitFlags,
     client: &Client,
-) -> Result<Option<Outcome>> {
+) -> Result<Outcome> {
     let name = request.id.clone();
     let answer = call(client.control().update_service(request)).await?;
     warn(&answer.warnings);
     print(&format!("{name}\n"))?;
     if wait.detach {
-        return Ok(None);
+        return Ok(Outcome::Done);
     }
-    let since = Since {
-        version: Version(answer.version),
+    let awaited = Awaited {
         earlier_update: answer.earlier_update_ms.map(Timestamp),
+        ..Awaited::new(&answer.id, Aim::Update)?
     };
-    let outcome = progress::follow(
-        client,
-        &ServiceId::parse(&answer.id)?,
-        since,
-        Wait::Update,
-        wait,
-    )
-    .await?;
-    let has_tls = edit.add.ports.iter().any(|port| port.options.tls.is_some());
-    if outcome == Outcome::Converged && (has_tls || edit.set.image.is_some()) {
+    let Some(reports) = progress::follow(client, &[awaited], wait).await? else {
+        return Ok(Outcome::Interrupted);
+    };
+    if let Some(wanted) = &edit.set.image {
         let spec = client.service(&answer.id).await?.spec;
         let running = &spec.task.containers[0].image;
-        if let Some(wanted) = edit
-            .set
-            .image
-            .as_ref()
-            .filter(|wanted| !is_image(running, wanted))
-        {
-            bail!(
-                "another update has replaced this one: service {name} runs {running}, not {wanted}"
-            );
-        }
-        if has_tls {
-            certificate::follow(&spec, wait, client).await?;
-        }
+        ensure!(
+            is_image(running, wanted),
+            "another update has replaced this one: service {name} runs {running}, not {wanted}"
+        );
     }
-    Ok(Some(outcome))
+    let has_tls = edit.add.ports.iter().any(|port| port.options.tls.is_some());
+    for report in reports.iter().filter(|_| has_tls) {
+        certificate::follow(report, wait, client).await?;
+    }
+    Ok(Outcome::Done)
 }
 
 /// Whether a service's image is the wanted one, to which the leader may have added a tag and a digest.
@@ -158,9 +152,8 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
     let answer = call(client.control().rollback_service(request)).await?;
     print(&format!("{}\n", args.service))?;
     if !args.wait.detach {
-        let id = ServiceId::parse(&answer.id)?;
-        let since = Version(answer.version);
-        progress::follow(client, &id, since, Wait::Rollback, &args.wait).await?;
+        let awaited = [Awaited::new(&answer.id, Aim::Rollback)?];
+        progress::follow(client, &awaited, &args.wait).await?;
     }
     Ok(ExitCode::SUCCESS)
 }

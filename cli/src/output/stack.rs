@@ -1,8 +1,14 @@
-//! Stacks: `stack ls`.
+//! Stacks: `stack ls` and `stack history`.
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
+use swarmlet_core::model::{Applied, Deployment, Timestamp, cut, printable};
 
-use super::Row;
+use super::{Row, ago};
+
+/// The maximum width of the column of changes. JSON has all of them.
+const CHANGES_WIDTH: usize = 80;
 
 /// One line of `stack ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -10,22 +16,129 @@ use super::Row;
 pub(crate) struct StackRow {
     name: String,
     services: usize,
+    /// The number and the state of its latest deployment.
+    deployment: Option<u32>,
+    state: Option<String>,
 }
 
-impl From<(String, usize)> for StackRow {
-    fn from((name, services): (String, usize)) -> Self {
-        Self { name, services }
+impl StackRow {
+    pub(crate) fn new(name: String, services: usize, latest: Option<&Deployment>) -> Self {
+        Self {
+            name,
+            services,
+            deployment: latest.map(|one| one.number),
+            state: latest.map(|one| one.state.to_string()),
+        }
     }
 }
 
 impl Row for StackRow {
-    const HEADERS: &'static [&'static str] = &["NAME", "SERVICES"];
+    const HEADERS: &'static [&'static str] = &["NAME", "SERVICES", "DEPLOYMENT"];
 
     fn cells(&self) -> Vec<String> {
-        vec![self.name.clone(), self.services.to_string()]
+        let latest = self.deployment.zip(self.state.as_ref());
+        let latest = latest.map(|(number, state)| format!("{number} {state}"));
+        vec![
+            self.name.clone(),
+            self.services.to_string(),
+            latest.unwrap_or_default(),
+        ]
     }
 
     fn id(&self) -> &str {
         &self.name
+    }
+}
+
+/// One line of `stack history`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeploymentRow {
+    number: u32,
+    started_at: Timestamp,
+    ended_at: Option<Timestamp>,
+    user: String,
+    state: String,
+    reason: String,
+    /// The deployment that it returned to.
+    rollback_to: Option<u32>,
+    changes: Vec<String>,
+    #[serde(skip)]
+    id: String,
+    #[serde(skip)]
+    age: String,
+}
+
+impl DeploymentRow {
+    /// `fields` are those that changed, by service.
+    pub(crate) fn new(one: &Deployment, fields: &BTreeMap<String, String>, now: Timestamp) -> Self {
+        let change = |Applied { kind, name, action }: &Applied| {
+            let short = name
+                .strip_prefix(&format!("{}_", one.stack))
+                .unwrap_or(name);
+            match (kind.as_str(), fields.get(name)) {
+                ("service", Some(fields)) => format!("{short} {action} ({fields})"),
+                ("service", None) => format!("{short} {action}"),
+                _ => format!("{kind} {short} {action}"),
+            }
+        };
+        let mut applied: Vec<&Applied> = one.applied.iter().collect();
+        applied.sort_by_key(|one| one.kind != "service");
+        Self {
+            number: one.number,
+            started_at: one.started_at,
+            ended_at: one.ended_at,
+            user: one.user.clone(),
+            state: one.state.to_string(),
+            reason: one
+                .failure
+                .clone()
+                .map(|failure| failure.reason)
+                .unwrap_or_default(),
+            rollback_to: one.restores,
+            changes: applied.into_iter().map(change).collect(),
+            id: one.number.to_string(),
+            age: ago(now.since(one.started_at)),
+        }
+    }
+
+    fn summary(&self) -> String {
+        let changes = match self.changes.as_slice() {
+            [] if self.user.is_empty() => "made by other commands".to_owned(),
+            [] => "none".to_owned(),
+            changes => changes.join(", "),
+        };
+        let rollback = self
+            .rollback_to
+            .map(|number| format!("rollback to {number}: "));
+        cut(rollback.unwrap_or_default() + &changes, CHANGES_WIDTH)
+    }
+}
+
+impl Row for DeploymentRow {
+    const HEADERS: &'static [&'static str] = &["NUMBER", "STARTED", "USER", "STATE", "CHANGES"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.id.clone(),
+            self.age.clone(),
+            self.user.clone(),
+            self.state.clone(),
+            self.summary(),
+        ]
+    }
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+}
+
+/// Why deployments failed, for the lines below the table.
+pub(crate) fn reasons(rows: &[DeploymentRow]) -> String {
+    let failed = rows.iter().filter(|row| !row.reason.is_empty());
+    let lines = failed.map(|row| format!("{}: {}\n", row.number, printable(&row.reason)));
+    match lines.collect::<String>() {
+        lines if lines.is_empty() => lines,
+        lines => format!("\n{lines}"),
     }
 }

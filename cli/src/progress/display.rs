@@ -1,25 +1,28 @@
-//! Displays progress on a terminal (bars that are updated in place) or in a file (one line for
-//! each change).
+//! Displays progress on a terminal (lines that are updated in place) or in a file (one line for each change).
 
 use std::io::IsTerminal;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use swarmlet_core::model::TaskState;
+use swarmlet_core::model::printable;
+use swarmlet_core::verdict::{Report, Verdict};
 
-use super::STABLE;
-use super::tally::{Job, Progress, Slot};
+use super::lines;
+use crate::args::WaitFlags;
 
-/// Maximum number of tasks with their own line, which fits on a screen; the same as in Docker.
-const MAX_LINES: usize = 20;
-
-/// Width of a bar without its arrowhead.
-const BAR: usize = 50;
+/// What a line stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// A task of the only service, as in Docker.
+    Tasks,
+    /// A service.
+    Services,
+}
 
 /// Displays progress and remembers the last state.
 pub(super) struct Display {
     output: Output,
-    last: Option<Progress>,
-    verifying: bool,
+    layout: Layout,
+    last: Vec<Report>,
 }
 
 enum Output {
@@ -35,8 +38,8 @@ struct Terminal {
 
 impl Display {
     /// Detects whether stderr is a terminal.
-    pub(super) fn new(quiet: bool) -> Self {
-        let output = match quiet {
+    pub(super) fn new(layout: Layout, flags: &WaitFlags) -> Self {
+        let output = match flags.quiet {
             true => Output::Nothing,
             false if std::io::stderr().is_terminal() => Output::Terminal(Terminal {
                 bars: MultiProgress::with_draw_target(ProgressDrawTarget::stderr()),
@@ -46,62 +49,37 @@ impl Display {
         };
         Self {
             output,
-            last: None,
-            verifying: false,
+            layout,
+            last: Vec::new(),
         }
     }
 
-    /// Displays the newest progress.
-    pub(super) fn update(&mut self, progress: &Progress) {
-        if self.last.as_ref() == Some(progress) {
+    /// Displays the newest progress. The services have the same order each time.
+    pub(super) fn update(&mut self, reports: &[Report]) {
+        if self.last == reports {
             return;
         }
-        let verifying = progress.is_complete() && !progress.is_done();
         match &mut self.output {
             Output::Nothing => {}
-            Output::Terminal(terminal) => terminal.show(&screen(progress)),
+            Output::Terminal(terminal) => terminal.show(&lines::screen(self.layout, reports)),
             Output::Lines => {
-                for line in changes(self.last.as_ref(), progress) {
-                    eprintln!("{line}");
-                }
-                if verifying && !self.verifying {
-                    eprintln!("{}", waiting());
+                for (position, report) in reports.iter().enumerate() {
+                    for line in lines::changes(self.layout, self.last.get(position), report) {
+                        eprintln!("{}", printable(&line));
+                    }
                 }
             }
         }
-        self.verifying = verifying;
-        self.last = Some(progress.clone());
+        self.last = reports.to_vec();
     }
 
-    /// Reports that all tasks run.
-    pub(super) fn converged(&mut self) {
-        let verdict = match &self.last {
-            Some(progress) if progress.is_done() => "job complete".to_owned(),
-            Some(progress) => format!("verify: Service {} converged", progress.name),
-            None => "verify: Service converged".to_owned(),
-        };
-        match &mut self.output {
-            Output::Nothing => {}
-            Output::Lines => eprintln!("{verdict}"),
-            Output::Terminal(terminal) => {
-                let mut lines = self.last.as_ref().map(screen).unwrap_or_default();
-                if self.verifying {
-                    lines.pop();
-                }
-                lines.push(verdict);
-                terminal.show(&lines);
-            }
-        }
-        self.end();
-    }
-
-    /// The service's progress in one line.
+    /// The progress of the first service that has not converged, in one line.
     pub(super) fn standing(&self) -> String {
-        let Some(progress) = &self.last else {
-            return "the managers have not reported the state of the service yet".to_owned();
-        };
-        let error = progress.first_error().map(|error| format!(": {error}"));
-        overall(progress) + &error.unwrap_or_default()
+        let mut reports = self.last.iter();
+        match reports.find(|report| report.verdict != Verdict::Converged) {
+            Some(report) => lines::standing(self.layout, report),
+            None => "the managers have not given their verdict yet".to_owned(),
+        }
     }
 
     /// Stops updating and leaves the last output on the terminal.
@@ -132,284 +110,7 @@ impl Terminal {
             self.lines.push(line);
         }
         for (line, text) in self.lines.iter().zip(texts) {
-            line.set_message(text.clone());
+            line.set_message(printable(text).to_string());
         }
-    }
-}
-
-/// The complete output for a terminal, line by line.
-fn screen(progress: &Progress) -> Vec<String> {
-    let mut lines: Vec<String> = rollback(progress).into_iter().collect();
-    lines.push(overall(progress));
-    lines.extend(progress.job.as_ref().map(|job| active(progress, job)));
-    if progress.total <= MAX_LINES {
-        for index in 0..progress.total {
-            lines.push(task_line(progress, index));
-        }
-    }
-    if progress.is_complete() && !progress.is_done() {
-        lines.push(waiting());
-    }
-    lines
-}
-
-/// The lines to add to a log since the last progress.
-fn changes(last: Option<&Progress>, now: &Progress) -> Vec<String> {
-    let mut lines = Vec::new();
-    if last.is_none_or(|last| last.rolling_back != now.rolling_back) {
-        lines.extend(rollback(now));
-    }
-    if last.map(overall).as_ref() != Some(&overall(now)) {
-        lines.push(overall(now));
-    }
-    for (index, slot) in now.tasks.iter().enumerate() {
-        let before = last
-            .and_then(|last| last.tasks.get(index))
-            .and_then(|s| s.error.as_ref());
-        if slot.error.is_some() && slot.error.as_ref() != before {
-            lines.push(task_line(now, index));
-        }
-    }
-    lines
-}
-
-/// Why an update is being rolled back.
-fn rollback(progress: &Progress) -> Option<String> {
-    let message = progress.rolling_back.as_ref()?;
-    Some(format!("rollback: {message}"))
-}
-
-fn overall(progress: &Progress) -> String {
-    if progress.by_node && progress.total == 0 {
-        return "overall progress: waiting for new tasks".to_owned();
-    }
-    if let Some(job) = &progress.job {
-        let (completed, total) = (job.completed, progress.total);
-        return format!("job progress: {completed} out of {total} complete");
-    }
-    // Docker's message counts running tasks, and a task that will be replaced runs until then.
-    let replaced = match progress.relieving {
-        0 => String::new(),
-        count => format!(" ({count} being replaced)"),
-    };
-    let waits = match progress.waits_for.as_slice() {
-        [] => String::new(),
-        others => format!(" (waits for {})", others.join(", ")),
-    };
-    format!(
-        "overall progress: {} out of {} tasks{replaced}{waits}",
-        progress.running + progress.relieving,
-        progress.total
-    )
-}
-
-/// The number of a job's running tasks, and the maximum.
-fn active(progress: &Progress, job: &Job) -> String {
-    let left = progress.total.saturating_sub(job.completed);
-    let most = job.at_once.min(left);
-    format!("active tasks: {} out of {most} tasks", progress.running)
-}
-
-fn waiting() -> String {
-    let seconds = STABLE.as_secs();
-    format!("verify: Waiting {seconds} second to verify that tasks are stable...")
-}
-
-fn task_line(progress: &Progress, index: usize) -> String {
-    let width = progress.total.to_string().len();
-    let new = Slot {
-        node: None,
-        state: TaskState::New,
-        relieves: false,
-        unplaced: false,
-        error: None,
-    };
-    let slot = progress.tasks.get(index).unwrap_or(&new);
-    let number = match &slot.node {
-        Some(node) => node.clone(),
-        None => format!("{:>width$}/{}", index + 1, progress.total),
-    };
-    if let Some(error) = &slot.error {
-        let line: String = error.split_whitespace().collect::<Vec<_>>().join(" ");
-        return format!("{number}: {line}");
-    }
-    let last = match progress.job {
-        Some(_) => TaskState::Complete,
-        None => TaskState::Running,
-    };
-    // If a task should run but has ended, its replacement starts again at the first step.
-    let steps = if slot.state > last {
-        0
-    } else {
-        step(slot.state)
-    };
-    let filled = steps * BAR / step(last);
-    format!(
-        "{number}: {:<9} [{}>{}]",
-        slot.state,
-        "=".repeat(filled),
-        " ".repeat(BAR - filled)
-    )
-}
-
-/// Number of completed steps of a task, counted like in Docker.
-fn step(state: TaskState) -> usize {
-    match state {
-        TaskState::New => 1,
-        TaskState::Pending => 3,
-        TaskState::Assigned => 4,
-        TaskState::Accepted => 5,
-        TaskState::Preparing => 6,
-        TaskState::Ready => 7,
-        TaskState::Starting => 8,
-        TaskState::Running => 9,
-        TaskState::Complete => 10,
-        // The task has failed; its replacement starts at the first step.
-        _ => 0,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn progress(states: &[(TaskState, Option<&str>)], total: usize) -> Progress {
-        let tasks: Vec<Slot> = states
-            .iter()
-            .map(|(state, error)| Slot {
-                node: None,
-                state: *state,
-                relieves: false,
-                unplaced: false,
-                error: error.map(str::to_owned),
-            })
-            .collect();
-        Progress {
-            name: "ng".to_owned(),
-            total,
-            running: tasks
-                .iter()
-                .filter(|slot| slot.state == TaskState::Running)
-                .count(),
-            relieving: 0,
-            surplus: 0,
-            tasks,
-            waits_for: Vec::new(),
-            updating: false,
-            rolling_back: None,
-            by_node: false,
-            given_up: 0,
-            crashing: None,
-            leaving: 0,
-            nowhere: None,
-            job: None,
-        }
-    }
-
-    #[test]
-    fn the_screen_is_dockers() {
-        let running = (TaskState::Running, None);
-        let some = progress(
-            &[
-                running,
-                (TaskState::Preparing, None),
-                (
-                    TaskState::Pending,
-                    Some("no suitable node\n(insufficient resources on 2 nodes)"),
-                ),
-            ],
-            4,
-        );
-        let expected = [
-            "overall progress: 1 out of 4 tasks",
-            "1/4: running   [==================================================>]",
-            "2/4: preparing [=================================>                 ]",
-            "3/4: no suitable node (insufficient resources on 2 nodes)",
-            "4/4: new       [=====>                                             ]",
-        ];
-        assert_eq!(screen(&some), expected);
-        let all = progress(&[running], 1);
-        assert_eq!(
-            screen(&all)[2],
-            "verify: Waiting 1 second to verify that tasks are stable..."
-        );
-    }
-
-    #[test]
-    fn a_task_counts_until_its_successor_runs() {
-        let states = [(TaskState::Running, None), (TaskState::Preparing, None)];
-        let mut moving = progress(&states, 2);
-        moving.relieving = 1;
-        assert_eq!(
-            screen(&moving)[0],
-            "overall progress: 2 out of 2 tasks (1 being replaced)"
-        );
-        assert!(!moving.is_complete());
-    }
-
-    #[test]
-    fn many_tasks_are_summed_up() {
-        assert_eq!(
-            screen(&progress(&[], 21)),
-            ["overall progress: 0 out of 21 tasks"]
-        );
-        let ten = progress(&[(TaskState::Running, None)], 10);
-        assert!(screen(&ten)[1].starts_with(" 1/10: running"));
-    }
-
-    #[test]
-    fn a_log_gets_each_change_once() {
-        let first = progress(&[(TaskState::Pending, None)], 1);
-        assert_eq!(
-            changes(None, &first),
-            ["overall progress: 0 out of 1 tasks"]
-        );
-        let second = progress(&[(TaskState::Rejected, Some("No such image: x"))], 1);
-        assert_eq!(changes(Some(&first), &second), ["1/1: No such image: x"]);
-        let third = progress(&[(TaskState::Preparing, Some("No such image: x"))], 1);
-        assert_eq!(changes(Some(&second), &third), [""; 0]);
-    }
-    #[test]
-    fn jobs_show_what_has_completed() {
-        let states = [
-            (TaskState::Complete, None),
-            (TaskState::Running, None),
-            (TaskState::Failed, Some("task: non-zero exit (1)")),
-        ];
-        let mut some = progress(&states, 5);
-        some.job = Some(Job {
-            completed: 1,
-            at_once: 2,
-        });
-        let expected = [
-            "job progress: 1 out of 5 complete",
-            "active tasks: 1 out of 2 tasks",
-            "1/5: complete  [==================================================>]",
-            "2/5: running   [=============================================>     ]",
-            "3/5: task: non-zero exit (1)",
-            "4/5: new       [=====>                                             ]",
-            "5/5: new       [=====>                                             ]",
-        ];
-        assert_eq!(screen(&some), expected);
-        let mut all = progress(&[(TaskState::Complete, None)], 1);
-        all.job = Some(Job {
-            completed: 1,
-            at_once: 1,
-        });
-        assert_eq!(screen(&all).len(), 3, "there is nothing to verify");
-    }
-
-    #[test]
-    fn nodes_are_named() {
-        let mut none = progress(&[], 0);
-        none.by_node = true;
-        assert_eq!(screen(&none), ["overall progress: waiting for new tasks"]);
-        let mut one = progress(&[(TaskState::Running, None)], 1);
-        one.by_node = true;
-        one.tasks[0].node = Some("1uubz3hcx3oh".to_owned());
-        assert_eq!(
-            screen(&one)[1],
-            "1uubz3hcx3oh: running   [==================================================>]"
-        );
     }
 }

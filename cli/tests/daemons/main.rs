@@ -7,6 +7,7 @@
 mod balancer;
 mod checks;
 mod cluster;
+mod deployments;
 mod edge;
 mod events;
 mod exec;

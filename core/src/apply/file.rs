@@ -120,6 +120,23 @@ pub(super) fn retire(state: &mut State, change: Change, id: &FileId) -> Outcome 
     Ok(edit(state, change, id, |file| file.replaced = true))
 }
 
+/// Makes a version the current one again.
+pub(super) fn restore(state: &mut State, change: Change, id: &FileId) -> Outcome {
+    let file = state
+        .file(id)
+        .ok_or_else(|| Rejection::FileNotFound(id.clone()))?;
+    if !file.replaced {
+        return Ok(Vec::new());
+    }
+    let current = state.file_named(file.kind, &file.spec.name);
+    let mut changed = match current.map(|current| current.id.clone()) {
+        Some(current) => edit(state, change, &current, |file| file.replaced = true),
+        None => Vec::new(),
+    };
+    changed.extend(edit(state, change, id, |file| file.replaced = false));
+    Ok(changed)
+}
+
 /// Adds the current version to each secret and config that a specification names without one. Others keep their
 /// version, so that an unrelated change of a service does not replace its tasks.
 pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Rejection> {

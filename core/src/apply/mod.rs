@@ -13,6 +13,7 @@
 
 mod certificate;
 mod cluster;
+mod deployment;
 mod failure;
 mod file;
 mod format_1;
@@ -34,6 +35,7 @@ use crate::changed::Changed;
 use crate::command::{Command, Proposal};
 use crate::model::{Timestamp, Version};
 use crate::state::State;
+use service::PortCheck;
 
 /// The result of one command.
 pub type Outcome = Result<Vec<Changed>, Rejection>;
@@ -134,9 +136,11 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             account,
         } => certificate::put(state, change, certificate, *account),
 
-        Command::CreateService { id, spec } => service::create(state, change, id, spec),
+        Command::CreateService { id, spec } => {
+            service::create(state, change, id, spec, PortCheck::Now)
+        }
         Command::UpdateService { id, expected, spec } => {
-            update::set_spec(state, change, id, *expected, spec)
+            update::set_spec(state, change, id, *expected, spec, PortCheck::Now)
         }
         Command::Autoscale {
             id,
@@ -164,6 +168,16 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::EndRebalance { id } => rebalance::end(state, change, id),
         Command::RemoveService { id } => service::remove(state, change, id),
         Command::DeleteService { id } => service::delete(state, id),
+
+        Command::StageChange {
+            id,
+            position,
+            change: part,
+        } => deployment::stage(state, change, id, *position, part),
+        Command::DiscardStaged { id } => deployment::discard(state, id),
+        Command::StartDeployment(new) => deployment::start(state, change, new),
+        Command::EndDeployment(end) => deployment::end(state, change, end),
+        Command::ForgetStack { stack } => deployment::forget_stack(state, stack),
 
         Command::CreateTask { task } => task::create(state, change, task),
         Command::AssignTask { id, expected, node } => {

@@ -297,6 +297,22 @@ pub enum Rejection {
     /// The task cannot be deleted before it has ended.
     #[error("task {0} has not ended")]
     TaskLive(TaskId),
+    /// Staged changes have expired, or were displaced by those of other deployments.
+    #[error(
+        "a part of the deployment was lost before it started, and nothing has changed: deploy again"
+    )]
+    NotStaged,
+    /// A deployment is too large.
+    #[error("a deployment may have {0} services, networks, secrets and configs: split the stack")]
+    TooManyChanges(u32),
+    /// One service of a deployment was refused, and with it the whole deployment.
+    #[error("service {service}: {cause}")]
+    OfService {
+        /// The service's name.
+        service: String,
+        /// Why it was refused.
+        cause: Box<Rejection>,
+    },
 }
 
 /// Why a service has no previous specification.
@@ -337,6 +353,14 @@ pub enum RejectionKind {
 }
 
 impl Rejection {
+    /// Names the service whose change was refused.
+    pub(super) fn of_service(self, name: &str) -> Self {
+        Self::OfService {
+            service: name.to_owned(),
+            cause: Box::new(self),
+        }
+    }
+
     /// The category of the rejection.
     #[must_use]
     pub fn kind(&self) -> RejectionKind {
@@ -390,7 +414,10 @@ impl Rejection {
             | Self::NotPending(_)
             | Self::DoesNotFit { .. }
             | Self::Backwards { .. }
+            | Self::NotStaged
+            | Self::TooManyChanges(_)
             | Self::TaskLive(_) => RejectionKind::FailedPrecondition,
+            Self::OfService { cause, .. } => cause.kind(),
         }
     }
 }

@@ -18,6 +18,7 @@
 //! 4. `manager/src/events.rs` sends the events to clients.
 
 mod certificate;
+mod deployment;
 mod history;
 mod node;
 mod objects;
@@ -79,11 +80,13 @@ pub enum Kind {
     Volume,
     /// The certificate of a published name.
     Certificate,
+    /// A deployment of a stack.
+    Deployment,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Node,
         Self::Service,
         Self::Task,
@@ -92,6 +95,7 @@ impl Kind {
         Self::Config,
         Self::Volume,
         Self::Certificate,
+        Self::Deployment,
     ];
 }
 
@@ -106,6 +110,7 @@ impl fmt::Display for Kind {
             Self::Config => "config",
             Self::Volume => "volume",
             Self::Certificate => "certificate",
+            Self::Deployment => "deployment",
         })
     }
 }

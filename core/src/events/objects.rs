@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::changed::Changed;
-use crate::model::{Certificate, Leader, Network, Node, Service, StoredFile, Task, Volume};
+use crate::model::{
+    Certificate, Deployment, Leader, Network, Node, Service, StoredFile, Task, Volume,
+};
 use crate::state::State;
 
 /// An object as it is in one state. It shares its memory with that state.
@@ -16,6 +18,7 @@ pub(super) enum Object {
     Volume(Arc<Volume>),
     Certificate(Arc<Certificate>),
     Service(Arc<Service>),
+    Deployment(Arc<Deployment>),
     Task(Arc<Task>),
 }
 
@@ -31,6 +34,7 @@ impl Object {
             Changed::Volume(name) => Self::Volume(state.volumes.get(name)?.clone()),
             Changed::Certificate(name) => Self::Certificate(state.certificates.get(name)?.clone()),
             Changed::Service(id) => Self::Service(state.services.get(id)?.clone()),
+            Changed::Deployment(id) => Self::Deployment(state.deployments.get(id)?.clone()),
             Changed::Task(id) => Self::Task(state.shared_task(id)?.clone()),
         })
     }

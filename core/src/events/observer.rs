@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use super::objects::Object;
-use super::{Action, Draft, Event, Kind, certificate, node, service, task};
+use super::{Action, Draft, Event, Kind, certificate, deployment, node, service, task};
 use crate::apply::Outcome;
 use crate::changed::Changed;
 use crate::command::Proposal;
@@ -142,6 +142,7 @@ fn subject(object: &Object, hosts: &Hosts<'_>) -> Subject {
         },
         Object::Certificate(record) => subject(Kind::Certificate, &record.name, &record.name),
         Object::Service(service) => subject(Kind::Service, &service.id, &service.spec.name),
+        Object::Deployment(one) => subject(Kind::Deployment, &one.id, &one.stack),
         Object::Task(task) => {
             let hostname = task.node.as_ref().and_then(|id| hosts.name(id));
             let mut details = vec![("service", task.service_name.clone())];
@@ -192,6 +193,10 @@ fn drafts(before: Option<&Object>, after: Option<&Object>, cause: &str) -> Vec<D
         (None, Some(Object::Service(service))) => vec![service::created(service)],
         (Some(Object::Service(before)), Some(Object::Service(after))) => {
             service::changed(before, after).into_iter().collect()
+        }
+        (None, Some(Object::Deployment(one))) => deployment::started(one).into_iter().collect(),
+        (Some(Object::Deployment(before)), Some(Object::Deployment(after))) => {
+            deployment::changed(before, after).into_iter().collect()
         }
         (None, Some(Object::Task(task))) => vec![task::created(task, cause)],
         (Some(Object::Task(before)), Some(Object::Task(after))) => {

@@ -12,7 +12,7 @@
 //! **A version.** The content of a file never changes. `stack deploy` with another content creates a new version with
 //! the same name and another id. A specification names a file, and `apply` adds the id of the current version. The
 //! service's next deployment therefore replaces its tasks, and a rollback returns to the old content. `core::files`
-//! removes an old version once no service, no previous specification and no task refers to it. A file that a stack no
+//! removes an old version once no service, no previous specification, no kept deployment and no task refers to it. A file that a stack no
 //! longer has counts as old, too.
 //!
 //! **A delivery.** The dispatcher sends a node the files of the tasks that may run there (`Task::needs_files`), and

@@ -93,6 +93,10 @@ id! {
     ServiceId
 }
 id! {
+    /// Identifies a deployment of a stack.
+    DeploymentId
+}
+id! {
     /// Identifies a task. A task runs only once: a restart creates another task with another id.
     TaskId
 }

@@ -12,6 +12,7 @@ mod cluster;
 mod container;
 mod container_files;
 mod dependency;
+mod deployment;
 mod engine;
 mod engine_network;
 mod file;
@@ -57,6 +58,10 @@ pub use cidr::{Cidr, InvalidCidr};
 pub use cluster::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, TaskSpec};
 pub use dependency::{Condition, Dependency};
+pub use deployment::{
+    Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentState, Failure, NewDeployment,
+    StackChange, Staged,
+};
 pub use engine::{
     Device, DeviceRequest, DnsConfig, EngineOptions, ExtraHost, Ulimit, seccomp_file,
 };
@@ -64,7 +69,7 @@ pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
-pub use id::{ClusterId, FileId, InvalidId, NetworkId, NodeId, ServiceId, TaskId};
+pub use id::{ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, ServiceId, TaskId};
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
@@ -78,7 +83,7 @@ pub use node::{
     Availability, InvalidAvailability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState,
     NodeStatus, Platform, PortProblem, Role, RuntimeKind, go_architecture,
 };
-pub use origins::{NAMESPACE_LABEL, Origins};
+pub use origins::{NAMESPACE_LABEL, Origins, is_of};
 pub use own_ports::{OwnPorts, PublishedPort};
 pub use placement::{
     Constraint, ConstraintOp, InvalidConstraint, InvalidPreference, Placement, Preference,

@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 /// The label that names the stack of a service, a container, a network or a file, as in Docker.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
+/// Whether something with these labels belongs to a stack.
+#[must_use]
+pub fn is_of(labels: &BTreeMap<String, String>, stack: &str) -> bool {
+    labels.get(NAMESPACE_LABEL).is_some_and(|own| own == stack)
+}
+
 /// What `stack deploy` needs to tell a change by hand from a change of the file. Only the managers store it, and no
 /// decision about tasks depends on it. [`edit`](crate::edit) keeps and reads it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

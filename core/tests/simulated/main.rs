@@ -7,6 +7,8 @@ mod agent;
 #[cfg(test)]
 mod cases;
 #[cfg(test)]
+mod deployments;
+#[cfg(test)]
 mod disturbed;
 #[cfg(test)]
 mod mounts;

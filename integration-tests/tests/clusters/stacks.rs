@@ -4,6 +4,7 @@
 //! them at the same time.
 
 mod application;
+mod broken_release;
 mod lost_host;
 mod order;
 mod patterns;

@@ -11,6 +11,7 @@
 
 mod certificates;
 mod cluster;
+mod deployments;
 mod files;
 mod images;
 mod networks;
@@ -22,6 +23,7 @@ mod services;
 mod specs;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 mod volumes;
 mod watch;
 
@@ -335,6 +337,33 @@ impl Control for ControlService {
                 Some(name) => vec![services::shown(resolve::service(&state, name)?)],
             },
         }))
+    }
+
+    async fn deploy(&self, request: Request<v1::DeployRequest>) -> Answer<v1::DeployResponse> {
+        let warnings = self.put_deployment(request.into_inner()).await?;
+        Ok(Response::new(v1::DeployResponse { warnings }))
+    }
+
+    async fn rollback_stack(
+        &self,
+        request: Request<v1::RollbackStackRequest>,
+    ) -> Answer<v1::DeployResponse> {
+        self.roll_stack_back(request.into_inner()).await?;
+        Ok(Response::new(v1::DeployResponse::default()))
+    }
+
+    async fn list_deployments(
+        &self,
+        request: Request<v1::ListDeploymentsRequest>,
+    ) -> Answer<v1::ListDeploymentsResponse> {
+        let state = self.readable(&request).await?;
+        let deployments = verdicts::list(&state, request.get_ref().stack.as_deref());
+        Ok(Response::new(v1::ListDeploymentsResponse { deployments }))
+    }
+
+    async fn judge(&self, request: Request<v1::JudgeRequest>) -> Answer<v1::JudgeResponse> {
+        let state = self.readable(&request).await?;
+        verdicts::judge(&state, request.into_inner(), self.raft.now()).map(Response::new)
     }
 
     async fn create_network(

@@ -13,8 +13,8 @@
 //! A command that changes a task comes with its reason (`core::decision`), and the leader logs it.
 //!
 //! A round without a change of the state is cheap. Deciders that use nothing but the state run again only after it has
-//! changed, or once `core::next_deadline` has passed. The other ones (`liveness`, `diagnosis`, `drain`) run at least
-//! four times a second, because missing heartbeats cause no event.
+//! changed, or once `core::next_deadline` has passed. The other ones (`liveness`, `diagnosis`, `drain`, `deployment`)
+//! run at least four times a second, because missing heartbeats cause no event.
 //!
 //! # A new leader
 //!
@@ -25,6 +25,7 @@
 //! | heartbeats | does not judge silent nodes before it has led for `node_unknown_after` |
 //! | acknowledgements of balancers | waits until every live node could have reported, and 2 s more |
 //! | what nodes observe of each other, their clocks | keeps each problem until it has heard from the nodes concerned |
+//! | what happened to tasks without a leader | gives no deployment a verdict in its first 3 s |
 //! | pauses after refused decisions | starts without any |
 //!
 //! - **Silence is not an answer.** Missing reports count as unknown until every node could have reported
@@ -50,8 +51,8 @@ use swarmlet_core::model::{Node, Problem, Timestamp, Version};
 use swarmlet_core::schema::{Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{
-    diagnosis, drain, files, leader, liveness, networks, next_deadline, notices, orchestrator,
-    rebalance, rejoin, scheduler, schema,
+    deployment, diagnosis, drain, files, leader, liveness, networks, next_deadline, notices,
+    orchestrator, rebalance, rejoin, scheduler, schema,
 };
 
 use crate::raft::{ProposeError, Raft};
@@ -69,6 +70,10 @@ const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
 
 /// Longest pause of that kind. A leader that regains its quorum should notice soon.
 const LAST_BACK_OFF: Duration = Duration::from_secs(1);
+
+/// How long a new leader waits for the reports of agents before it judges deployments. A task may have ended while there
+/// was no leader.
+const REPORTS_ARRIVE: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(
     raft: Raft,
@@ -109,10 +114,19 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &[Feature]) {
     back_off.reset();
     let mut states = raft.watch_state();
     let mut settled = Settled::default();
+    let began = Instant::now();
     while leads(raft) {
         let state = states.borrow_and_update().clone();
         let now = raft.now();
         let mut decisions = decide(&state, volatile, features, now, &mut settled);
+        if began.elapsed() >= REPORTS_ARRIVE {
+            let seed = random::seed().unwrap_or(now.0);
+            decisions.extend(
+                deployment::advance(&state, now, seed)
+                    .into_iter()
+                    .map(Into::into),
+            );
+        }
         let leadership = *raft.watch_leadership().borrow();
         if leadership.is_self {
             let record = leader::record(&state, raft.raft_id(), leadership.term);
@@ -282,6 +296,18 @@ fn log(state: &State, decision: &Decision, refused: Option<&Rejection>) {
         Command::RollbackService { id, message, .. } => {
             let name = state.service(id).map(|service| &service.spec.name);
             tracing::info!(service = %id, name, reason = message, "rollback started");
+        }
+        Command::EndDeployment(end) => {
+            let which = state
+                .deployment(&end.id)
+                .map(|one| (&one.stack, one.number));
+            let (stack, number) = which.unzip();
+            match &end.failure {
+                Some(failure) => {
+                    tracing::warn!(stack, number, reason = failure.reason, "deployment failed")
+                }
+                None => tracing::info!(stack, number, "deployment succeeded"),
+            }
         }
         Command::ReportProblems { id, problems } => {
             if let Some(node) = state.node(id) {

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 use swarmlet_core::command::{Command, NewTask, Proposal};
-use swarmlet_core::model::{FileId, NetworkId, NodeId, ServiceId, TaskId, Timestamp, Version};
+use swarmlet_core::model::{
+    DeploymentId, FileId, NetworkId, NodeId, ServiceId, TaskId, Timestamp, Version,
+};
 
 use super::Malformed;
 use super::field::{Result, enumeration, id, list, messages, optional, required};
@@ -184,6 +186,19 @@ impl From<&Command> for v1::Command {
                 state: v1::UpdateState::from(*state).into(),
                 message: message.clone(),
             }),
+            Command::StageChange {
+                id,
+                position,
+                change,
+            } => Kind::StageChange(v1::StageChange {
+                id: id.to_string(),
+                position: *position,
+                change: Some(change.as_ref().into()),
+            }),
+            Command::DiscardStaged { id } => Kind::DiscardStaged(id.to_string()),
+            Command::StartDeployment(new) => Kind::StartDeployment(new.as_ref().into()),
+            Command::EndDeployment(end) => Kind::EndDeployment(end.as_ref().into()),
+            Command::ForgetStack { stack } => Kind::ForgetStack(stack.clone()),
             Command::CreateTask { task } => Kind::CreateTask(task.as_ref().into()),
             Command::AssignTask { id, expected, node } => Kind::AssignTask(v1::AssignTask {
                 id: id.to_string(),
@@ -312,6 +327,17 @@ impl TryFrom<Kind> for Command {
                 manager: optional("manager", m.manager)?,
             },
             Kind::RemoveNode(m) => Self::RemoveNode { id: node(&m.id)? },
+            Kind::StageChange(m) => Self::StageChange {
+                id: id("id", &m.id, DeploymentId::parse)?,
+                position: m.position,
+                change: Box::new(required("change", m.change)?),
+            },
+            Kind::DiscardStaged(text) => Self::DiscardStaged {
+                id: id("id", &text, DeploymentId::parse)?,
+            },
+            Kind::StartDeployment(m) => Self::StartDeployment(Box::new(m.try_into()?)),
+            Kind::EndDeployment(m) => Self::EndDeployment(Box::new(m.try_into()?)),
+            Kind::ForgetStack(stack) => Self::ForgetStack { stack },
             Kind::CreateNetwork(m) => Self::CreateNetwork {
                 id: id("id", &m.id, NetworkId::parse)?,
                 spec: required("spec", m.spec)?,

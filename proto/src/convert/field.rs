@@ -7,7 +7,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    Cidr, ClusterId, FileId, NetworkId, NodeId, ServiceId, Shared, TaskId, Timestamp, Version,
+    Cidr, ClusterId, DeploymentId, FileId, NetworkId, NodeId, ServiceId, Shared, TaskId, Timestamp,
+    Version,
 };
 
 use super::Malformed;
@@ -185,6 +186,7 @@ macro_rules! text {
 }
 text!(
     ClusterId: |field, text| id(field, text, ClusterId::parse),
+    DeploymentId: |field, text| id(field, text, DeploymentId::parse),
     NodeId: |field, text| id(field, text, NodeId::parse),
     ServiceId: |field, text| id(field, text, ServiceId::parse),
     TaskId: |field, text| id(field, text, TaskId::parse),

@@ -2,7 +2,8 @@
 
 use prost::Message;
 use swarmlet_core::model::{
-    Certificate, Cluster, Network, Node, Service, StoredFile, Task, Timestamp, Version, Volume,
+    Certificate, Cluster, Deployment, Network, Node, Service, Staged, StoredFile, Task, Timestamp,
+    Version, Volume,
 };
 use swarmlet_core::state::State;
 
@@ -30,6 +31,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         leader: state.leader().map(Into::into),
         acme_account: state.acme_account().map(Into::into),
         certificates: state.certificates().map(Into::into).collect(),
+        deployments: state.deployments().map(Into::into).collect(),
+        staged: state.all_staged().map(Into::into).collect(),
     };
     snapshot.encode_to_vec()
 }
@@ -51,6 +54,8 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let volumes: Vec<Volume> = list("volumes", snapshot.volumes)?;
     let certificates: Vec<Certificate> = list("certificates", snapshot.certificates)?;
     let services: Vec<Service> = list("services", snapshot.services)?;
+    let deployments: Vec<Deployment> = list("deployments", snapshot.deployments)?;
+    let staged: Vec<Staged> = list("staged", snapshot.staged)?;
     let specs = SharedSpecs::read(snapshot.specs);
     let tasks = snapshot.tasks.into_iter().enumerate();
     let read = |(position, task)| {
@@ -65,12 +70,15 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     sorted("certificates", certificates.iter().map(|one| &one.name))?;
     sorted("services", services.iter().map(|service| &service.id))?;
     sorted("tasks", tasks.iter().map(|task| &task.id))?;
+    sorted("deployments", deployments.iter().map(|one| &one.id))?;
+    sorted("staged", staged.iter().map(|one| &one.id))?;
     let version = Version(snapshot.version);
     let state = State::restore(version, cluster, nodes, networks, services, tasks);
     let leader = optional("leader", snapshot.leader)?;
     let state = state.with_files(files).with_volumes(volumes).led_by(leader);
     let account = optional("acme_account", snapshot.acme_account)?;
     let state = state.with_certificates(account, certificates);
+    let state = state.with_deployments(deployments, staged);
     Ok(state.at(Timestamp(snapshot.time_ms)))
 }
 

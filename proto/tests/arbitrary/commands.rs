@@ -15,6 +15,7 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
     all.extend(service_commands());
     all.extend(task_commands());
     all.extend(lifecycle::commands());
+    all.extend(deployment::commands());
     all
 }
 

@@ -2,6 +2,7 @@
 
 mod check;
 pub(crate) mod commands;
+pub(crate) mod deployment;
 mod engine;
 mod file;
 mod https;

@@ -10,8 +10,8 @@ use swarmlet_proto::server_certificate::Leaf;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
+use super::outcome::report;
 use crate::client::{Client, call};
-use crate::output::{print, title};
 
 /// What a deployment changes.
 pub(super) struct Files<'a> {
@@ -82,6 +82,12 @@ impl<'a> Files<'a> {
         })
     }
 
+    /// The files to create or to replace.
+    pub(super) fn requests(&self) -> impl Iterator<Item = Change> {
+        let changed = self.changed.iter();
+        changed.map(|file| Change::CreateFile(request(file.kind, file.spec)))
+    }
+
     /// The files to remove. The managers keep those that a service uses.
     pub(super) fn removed(&self) -> impl Iterator<Item = Change> {
         self.unused.iter().map(removal).map(Change::RemoveFile)
@@ -93,7 +99,7 @@ impl<'a> Files<'a> {
             let request = request(file.kind, file.spec);
             if call(client.control().create_file(request)).await?.changed {
                 let done = if file.is_new { "created" } else { "updated" };
-                report(file.kind, &file.spec.name, done)?;
+                report(file.kind.name(), &file.spec.name, &done)?;
             }
         }
         Ok(())
@@ -106,7 +112,7 @@ impl<'a> Files<'a> {
                 .await?
                 .changed
             {
-                report(file.kind, &file.spec.name, "removed")?;
+                report(file.kind.name(), &file.spec.name, &"removed")?;
             }
         }
         Ok(())
@@ -156,12 +162,6 @@ fn own(stack: &Stack) -> impl Iterator<Item = (FileKind, &FileSpec)> {
 
 fn is(file: &StoredFile, kind: FileKind, name: &str) -> bool {
     file.kind == kind && file.spec.name == name
-}
-
-fn report(kind: FileKind, name: &str, done: &str) -> Result<()> {
-    let title = title(kind.name());
-    print(&format!("{title}   {name}  {done}\n"))?;
-    Ok(())
 }
 
 fn request(kind: FileKind, spec: &FileSpec) -> v1::CreateFileRequest {

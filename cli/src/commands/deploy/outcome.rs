@@ -1,0 +1,195 @@
+//! Shows what a deployment has changed, and its verdict.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use swarmlet_core::model::{
+    Deployment, DeploymentId, DeploymentState, Failure, Protocol, printable,
+};
+use swarmlet_core::verdict::{Report, ServedPort};
+
+use crate::args::WaitFlags;
+use crate::client::Client;
+use crate::commands::certificate;
+use crate::output::{print, title};
+use crate::progress::{self, Ended, Failed};
+
+/// The exit code after Ctrl-C, as in a shell. The verdict is unknown, so it must not be 0.
+pub(super) const INTERRUPTED: u8 = 130;
+
+/// Prints the changes of a deployment that has started, and waits for its verdict. `services` are the names in the files.
+///
+/// # Errors
+/// The deployment has failed, or its verdict is unknown.
+pub(crate) async fn follow(
+    id: &DeploymentId,
+    services: &[&str],
+    flags: &WaitFlags,
+    client: &Client,
+) -> Result<ExitCode> {
+    let deployment = progress::look(client, id).await?;
+    report_changes(&deployment, services)?;
+    if flags.detach {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let Some(ended) = progress::follow_deployment(client, &deployment, flags).await? else {
+        return Ok(ExitCode::from(INTERRUPTED));
+    };
+    let Ended {
+        deployment,
+        reports,
+        rollback,
+    } = ended;
+    let Deployment { stack, number, .. } = &deployment;
+    let Some(failure) = &deployment.failure else {
+        report_ports(&reports, flags, client).await?;
+        if !flags.quiet {
+            eprintln!("Deployment {number} of stack {stack} succeeded.");
+        }
+        return Ok(ExitCode::SUCCESS);
+    };
+    let mut failed = Failed::of(failure);
+    match rollback {
+        Some(rollback) => match roll_back(&rollback, failure, flags, client).await? {
+            Some(result) => failed.advice.insert(0, result),
+            None => return Ok(ExitCode::from(INTERRUPTED)),
+        },
+        None => failed.advice.extend(way_back(&deployment, client).await),
+    }
+    bail!(failed)
+}
+
+fn report_changes(deployment: &Deployment, services: &[&str]) -> Result<()> {
+    if let Some(target) = deployment.restores {
+        print(&format!(
+            "Stack    {}  returns to deployment {target}\n",
+            deployment.stack
+        ))?;
+    }
+    let is_named = |kind: &str, name: &str| kind == "service" && services.contains(&name);
+    let applied = || deployment.applied.iter();
+    for one in applied().filter(|one| !is_named(&one.kind, &one.name)) {
+        report(&one.kind, &one.name, &one.action)?;
+    }
+    for name in services {
+        match applied().rfind(|one| one.kind == "service" && one.name == *name) {
+            Some(one) => report("service", name, &one.action)?,
+            None => report("service", name, &"unchanged")?,
+        }
+    }
+    Ok(())
+}
+
+/// Prints what has happened to an object of a stack.
+///
+/// # Errors
+/// The output cannot be written.
+pub(crate) fn report(kind: &str, name: &str, what: &dyn Display) -> Result<()> {
+    Ok(print(&format!("{:<7}  {name}  {what}\n", title(kind)))?)
+}
+
+/// Follows the rollback after a failure, and describes its result. Returns `None` if the user presses Ctrl-C.
+async fn roll_back(
+    rollback: &Deployment,
+    cause: &Failure,
+    flags: &WaitFlags,
+    client: &Client,
+) -> Result<Option<String>> {
+    eprintln!("The deployment has failed: {}", printable(&cause.reason));
+    report_changes(rollback, &[])?;
+    let ended = progress::follow_deployment(client, rollback, flags).await?;
+    let (stack, target) = (&rollback.stack, rollback.restores.unwrap_or_default());
+    Ok(ended.map(|ended| match ended.deployment.failure {
+        None => format!("Stack {stack} was rolled back to deployment {target}."),
+        Some(failure) => format!(
+            "The rollback to deployment {target} has failed, too: {}",
+            failure.reason
+        ),
+    }))
+}
+
+/// Names the command that returns to the last success, if there is one and the failure is the latest deployment.
+async fn way_back(failed: &Deployment, client: &Client) -> Option<String> {
+    let stack = &failed.stack;
+    let history = client.deployments(Some(stack)).await.ok()?;
+    let mut history = history.into_iter().map(|(deployment, _)| deployment);
+    history
+        .next_back()
+        .filter(|latest| latest.id == failed.id)?;
+    let good = history.rfind(|one| one.state == DeploymentState::Succeeded)?;
+    let is_tried = failed.restores == Some(good.number);
+    (!is_tried).then(|| {
+        format!(
+            "`swarmlet stack rollback {stack}` returns to deployment {}.",
+            good.number
+        )
+    })
+}
+
+/// Says where the services can be reached.
+pub(super) async fn report_ports(
+    reports: &[Report],
+    flags: &WaitFlags,
+    client: &Client,
+) -> Result<()> {
+    for one in reports {
+        for line in port_lines(&one.ports) {
+            report("service", &one.progress.name, &line)?;
+        }
+        certificate::follow(one, flags, client).await?;
+    }
+    Ok(())
+}
+
+fn port_lines(ports: &[ServedPort]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (answers, verb) in [(true, "answers"), (false, "is published")] {
+        for (is_local, clients) in [(false, ""), (true, ", for clients on it")] {
+            let ports = ports.iter().filter(|port| !port.has_tls);
+            let ports = ports.filter(|port| (port.answers, port.is_local) == (answers, is_local));
+            let numbers: Vec<String> = ports
+                .map(|port| match port.protocol {
+                    Protocol::Tcp => port.published.to_string(),
+                    Protocol::Udp => format!("{}/udp", port.published),
+                })
+                .collect();
+            if !numbers.is_empty() {
+                lines.push(format!(
+                    "{verb} on port {} of every node{clients}",
+                    numbers.join(", ")
+                ));
+            }
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_port_that_was_connected_to_answers() {
+        let port = |published, protocol, answers| ServedPort {
+            published,
+            protocol,
+            is_local: published == 5432,
+            has_tls: published == 443,
+            answers,
+        };
+        let ports = [
+            port(53, Protocol::Udp, false),
+            port(80, Protocol::Tcp, true),
+            port(81, Protocol::Tcp, true),
+            port(443, Protocol::Tcp, true),
+            port(5432, Protocol::Tcp, true),
+        ];
+        let expected = [
+            "answers on port 80, 81 of every node",
+            "answers on port 5432 of every node, for clients on it",
+            "is published on port 53/udp of every node",
+        ];
+        assert_eq!(port_lines(&ports), expected);
+    }
+}

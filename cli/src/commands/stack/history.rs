@@ -1,0 +1,51 @@
+//! `stack history` and `stack rollback`.
+
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use swarmlet_proto::clock::now;
+use swarmlet_proto::v1;
+
+use super::{existing, name};
+use crate::args::{StackHistoryArgs, StackRollbackArgs};
+use crate::client::{Client, ClientError, call, repeat};
+use crate::commands::deploy::{self, outcome};
+use crate::output::{DeploymentRow, Style, list, print, reasons};
+
+const TOO_OLD: &str = "deployments need version 0.2 of swarmlet on every manager";
+
+pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<()> {
+    let stack = name::given_or_local(args.name)?;
+    let history = match client.deployments(Some(&stack)).await {
+        Err(ClientError::Unsupported(_)) => bail!("{TOO_OLD}: finish the upgrade"),
+        history => history?,
+    };
+    if history.is_empty() {
+        existing(client, &stack).await?;
+        eprintln!("The history of stack {stack} begins with its next `swarmlet stack deploy`.");
+    }
+    let rows = history
+        .iter()
+        .map(|(one, fields)| DeploymentRow::new(one, fields, now()));
+    let (rows, style): (Vec<_>, _) = (rows.collect(), Style::of(&args.printed));
+    print(&list(&rows, style)?)?;
+    if style == Style::Table {
+        print(&reasons(&rows))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn rollback(args: StackRollbackArgs, client: &Client) -> Result<ExitCode> {
+    let id = deploy::new_id()?;
+    let request = v1::RollbackStackRequest {
+        id: id.to_string(),
+        stack: name::given_or_local(args.name)?,
+        to: args.to,
+        start: Some(deploy::start(&args.wait)),
+    };
+    match repeat(async || call(client.control().rollback_stack(request.clone())).await).await {
+        Err(ClientError::Unsupported(_)) => bail!("{TOO_OLD}: deploy the earlier files instead"),
+        started => started?,
+    };
+    outcome::follow(&id, &[], &args.wait, client).await
+}

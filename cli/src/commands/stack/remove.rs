@@ -1,0 +1,185 @@
+//! `stack rm`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use swarmlet_compose::is_of;
+use swarmlet_core::model::{FileKind, Network, Service, StoredFile};
+use swarmlet_proto::v1;
+
+use super::{missing, services_of};
+use crate::args::StackRmArgs;
+use crate::client::{Client, ClientError, call, repeat};
+use crate::commands::Failures;
+use crate::commands::deploy::outcome::report;
+
+/// Pause between two looks at what is still in use.
+const LOOK: Duration = Duration::from_millis(300);
+
+/// How long a network may stay in use after the stack's tasks have stopped.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// After this time, the command says what it waits for.
+const SILENCE: Duration = Duration::from_secs(3);
+
+pub(super) async fn rm(args: &StackRmArgs, client: &Client) -> Result<()> {
+    let mut failures = Failures::default();
+    for name in &args.names {
+        if let Err(error) = remove(client, name).await {
+            failures.note(&error);
+        }
+    }
+    failures.result()
+}
+
+async fn remove(client: &Client, name: &str) -> Result<()> {
+    let networks = networks_of(client, name).await?;
+    let services = dependants_first(services_of(client, name).await?);
+    let files = files_of(client, name).await?;
+    let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
+    ensure!(!is_empty, missing(name));
+    for service in &services {
+        let id = service.id.to_string();
+        call(
+            client
+                .control()
+                .remove_service(v1::RemoveServiceRequest { id }),
+        )
+        .await?;
+    }
+    stopped(name, services, client).await?;
+    let used: Vec<String> = client
+        .services()
+        .await?
+        .iter()
+        .flat_map(|service| &service.spec.task.networks)
+        .map(|attachment| attachment.network.clone())
+        .collect();
+    let patience = Instant::now() + PATIENCE;
+    for network in networks {
+        let patience = Some(patience).filter(|_| !used.contains(&network.spec.name));
+        remove_network(client, &network, patience).await?;
+        report("network", &network.spec.name, &"removed")?;
+    }
+    for file in files {
+        client.remove_file(file.kind, file.id.as_str()).await?;
+        report(file.kind.name(), &file.spec.name, &"removed")?;
+    }
+    Ok(())
+}
+
+/// Removes a network. Tries again until `patience` ends, because the last tasks may still be leaving the network.
+async fn remove_network(
+    client: &Client,
+    network: &Network,
+    patience: Option<Instant>,
+) -> Result<()> {
+    loop {
+        let id = network.id.to_string();
+        let mut control = client.control();
+        let removed = control.remove_network(v1::RemoveNetworkRequest { id });
+        match call(removed).await {
+            Err(ClientError::Refused(_)) if patience.is_some_and(|end| Instant::now() < end) => {
+                tokio::time::sleep(LOOK).await;
+            }
+            removed => {
+                removed?;
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Orders services so that none is removed before one that depends on it. The cluster then stops them in this order.
+fn dependants_first(mut left: Vec<Service>) -> Vec<Service> {
+    let mut ordered = Vec::new();
+    while !left.is_empty() {
+        let needed = left.iter().flat_map(|service| &service.spec.depends_on);
+        let needed: BTreeSet<String> = needed.map(|one| one.service.clone()).collect();
+        let before = ordered.len();
+        ordered.extend(left.extract_if(.., |service| !needed.contains(&service.spec.name)));
+        if ordered.len() == before {
+            // They depend on each other.
+            ordered.append(&mut left);
+        }
+    }
+    ordered
+}
+
+/// Waits until no task of the services runs, and reports each service when its last task has stopped. Their time limits
+/// for draining and stopping end the wait.
+async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Result<()> {
+    let mut tell_at = Some(Instant::now() + SILENCE);
+    loop {
+        let mut tasks = repeat(async || client.tasks("", "").await).await?;
+        // An earlier `stack rm` may have been interrupted while the tasks of other services were stopping.
+        tasks.retain(|task| {
+            let is_own = services.iter().any(|service| service.id == task.service);
+            let mut containers = task.spec.containers.iter();
+            let is_left = !task.is_member() && containers.any(|one| is_of(&one.labels, stack));
+            task.is_live() && (is_own || is_left)
+        });
+        for service in
+            services.extract_if(.., |one| tasks.iter().all(|task| task.service != one.id))
+        {
+            report("service", &service.spec.name, &"removed")?;
+        }
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        if tell_at.take_if(|at| *at <= Instant::now()).is_some() {
+            eprintln!("Waiting for the tasks of stack {stack} to stop");
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// The current secrets and configs of a stack. The managers remove replaced ones.
+async fn files_of(client: &Client, name: &str) -> Result<Vec<StoredFile>> {
+    let mut files = client.files(FileKind::Secret, None).await?;
+    files.extend(client.files(FileKind::Config, None).await?);
+    files.retain(|one| !one.replaced && is_of(&one.spec.labels, name));
+    Ok(files)
+}
+
+async fn networks_of(client: &Client, name: &str) -> Result<Vec<Network>> {
+    let mut networks = client.networks(None).await?;
+    networks.retain(|one| is_of(&one.spec.labels, name));
+    Ok(networks)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::{Condition, Dependency};
+
+    use super::*;
+    use crate::output::samples::service;
+
+    fn check(services: &[(&str, &[&str])], expected: &[&str]) {
+        let services = services.iter().map(|(name, needs)| {
+            let mut one = service(1, name, 1);
+            let needs = needs.iter().map(|other| Dependency {
+                service: (*other).to_owned(),
+                condition: Condition::Started,
+            });
+            one.spec.depends_on = needs.collect();
+            one
+        });
+        let ordered = dependants_first(services.collect());
+        let names: Vec<&str> = ordered.iter().map(|one| one.spec.name.as_str()).collect();
+        assert_eq!(names, expected);
+    }
+
+    #[test]
+    fn dependants_are_removed_first() {
+        check(
+            &[("db", &[]), ("api", &["db"]), ("web", &["api", "gone"])],
+            &["web", "api", "db"],
+        );
+        check(
+            &[("a", &["b"]), ("b", &["a"]), ("c", &["a"])],
+            &["c", "a", "b"],
+        );
+    }
+}

@@ -1,0 +1,335 @@
+//! Deployments: the cluster accepts the change of a stack as a whole, judges it, and can return to an earlier one.
+//!
+//! ```text
+//! client ─▶ StageChange … ─▶ StartDeployment ─▶ orchestrator, updater ─▶ verdict ─▶ EndDeployment
+//!           (no effect)      (all or nothing)   (as for any service)                  │ failed, and asked for
+//!                                  ▲──────────────────── rollback ◀───────────────────┘
+//! ```
+//!
+//! A stack is the services, networks, secrets and configs with one namespace label. A [`Deployment`] records their
+//! specifications and the result, and no task depends on it. Clients that change services one by one, such as
+//! `docker stack deploy`, therefore keep working. If they leave a stack that runs well, the next deployment first
+//! records it, so that a rollback can return there.
+//!
+//! A rollback is a new deployment with the specifications of an earlier one: see `rollback.rs`.
+//!
+//! # Invariants
+//!
+//! - A deployment applies all its changes in one log entry, or none. Only the final state must be valid.
+//! - Only the latest deployment of a stack can be running.
+//! - A deployment succeeds only if [`verdict`] finds all its services converged at the same moment.
+//! - A deployment fails only when no service is still changing, unless a rollback follows.
+//! - A stack keeps its latest [`Deployment::KEPT`] deployments and its last success, until its last service is removed.
+//!
+//! # Failures
+//!
+//! | event | effect |
+//! |---|---|
+//! | the client stops while it stages | nothing has changed; the staged changes expire |
+//! | the client stops after the start | none: the leader judges the deployment, and rolls it back if asked to |
+//! | the leader stops | the next one continues from the state. A client repeats its request with the same identifier. |
+//! | a second deployment starts | the first one fails, and names it |
+//! | a service is changed or removed by hand meanwhile | the deployment fails, unless only its number of tasks changed |
+//! | the automatic rollback is refused | the deployment's reason says why, and nothing changes |
+
+mod rollback;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use crate::apply::{Rejection, apply};
+use crate::command::{Command, Proposal};
+use crate::model::{
+    Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure, NewDeployment, Service,
+    ServiceSpec, StackChange, TaskState, Timestamp, UpdateState, Version, cut,
+};
+use crate::random::Random;
+use crate::rerun::needs_another_run;
+use crate::state::State;
+use crate::verdict::{self, Aim, Goal, Report, Verdict};
+
+pub use rollback::{NoRollback, rollback, target};
+
+/// How long staged changes wait for the next one. A client sends one request after the other.
+const STAGED_FOR: Duration = Duration::from_secs(10 * 60);
+
+/// The maximum length of a stored reason in bytes: a task's error, and the words around it.
+const MAX_REASON_BYTES: usize = 3000;
+
+/// The commands that stage changes. `first` is the number of those that were staged before.
+#[must_use]
+pub fn staging(id: &DeploymentId, first: u32, changes: Vec<StackChange>) -> Vec<Command> {
+    let numbered = changes.into_iter().zip(first..);
+    numbered
+        .map(|(change, position)| Command::StageChange {
+            id: id.clone(),
+            position,
+            change: Box::new(change),
+        })
+        .collect()
+}
+
+/// The commands that stage the last changes of a deployment and start it. `new.changes` counts those that were staged
+/// before, and `new.number` is ignored.
+///
+/// # Errors
+/// The reason why this state refuses the deployment.
+pub fn start(
+    state: &State,
+    mut new: NewDeployment,
+    changes: Vec<StackChange>,
+    now: Timestamp,
+    random: &mut Random,
+) -> Result<Vec<Command>, Rejection> {
+    let mut commands = staging(&new.id, new.changes, changes);
+    let count = u32::try_from(commands.len()).unwrap_or(u32::MAX);
+    new.changes = new.changes.saturating_add(count);
+    new.number = state.next_deployment(&new.stack);
+    if let Some(record) = record_running(state, &new, now, random) {
+        commands.extend(record);
+        new.number += 1;
+    }
+    commands.push(Command::StartDeployment(Box::new(new)));
+    let proposal = Proposal::new(now, commands);
+    let index = Version(state.version().0 + 1);
+    for outcome in apply(&mut state.clone(), index, &proposal) {
+        outcome?;
+    }
+    Ok(proposal.commands)
+}
+
+/// Records a stack as a success if it runs well, and if no deployment has made it what it is. After a failure it is a
+/// mixture of two deployments, and no state to return to.
+fn record_running(
+    state: &State,
+    new: &NewDeployment,
+    now: Timestamp,
+    random: &mut Random,
+) -> Option<[Command; 2]> {
+    let services: Vec<&Service> = state.services_of(&new.stack).collect();
+    let is_known = match state.history(&new.stack).pop() {
+        None => services.is_empty(),
+        Some(latest) if latest.state == DeploymentState::Succeeded => {
+            latest.services.iter().all(|spec| {
+                let service = state.service_named(&spec.name);
+                service.is_none_or(|service| has_tasks_of(service, spec))
+            })
+        }
+        Some(_) => true,
+    };
+    if is_known || new.restores.is_some() {
+        return None;
+    }
+    let goal = goal(Aim::Rollback, now, verdict::PATIENCE);
+    let is_well = |service: &&Service| {
+        let report = verdict::judge(state, &service.id, &goal, now);
+        report.verdict == Verdict::Converged
+    };
+    services.iter().all(is_well).then(|| {
+        let id = DeploymentId::from_random(random.next_u128());
+        let names = services.iter().map(|service| &service.spec);
+        let end = DeploymentEnd {
+            id: id.clone(),
+            failure: None,
+            rolls_back: false,
+            completed: completed(state, names),
+        };
+        let start = NewDeployment {
+            id,
+            user: String::new(),
+            changes: 0,
+            rolls_back: false,
+            ..new.clone()
+        };
+        [
+            Command::StartDeployment(Box::new(start)),
+            Command::EndDeployment(Box::new(end)),
+        ]
+    })
+}
+
+/// Whether a service has the tasks of a specification. `service update --force` does not count as a change.
+fn has_tasks_of(service: &Service, spec: &ServiceSpec) -> bool {
+    let mut task = spec.task.clone();
+    if task.force_update != service.spec.task.force_update {
+        task.force_update = service.spec.task.force_update;
+    }
+    service.spec.makes(&task, &spec.ports)
+}
+
+/// Prepares the specification that a deployment gives an existing service. A file does not count how often tasks were
+/// forced to start again, so that number comes from the service. It is raised if the tasks have failed: whoever deploys
+/// again has probably removed the cause.
+pub fn continue_service(state: &State, service: &Service, spec: &mut ServiceSpec) {
+    if !keep_running_tasks(state, service, spec)
+        && (needs_another_run(state, service) || verdict::is_crashing(state, service))
+    {
+        spec.task.force_update += 1;
+    }
+}
+
+/// Chooses the number of forced updates so that no task is replaced for that number alone. Returns whether the
+/// specification goes back to that of tasks which still serve.
+fn keep_running_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) -> bool {
+    let current = service.spec.task.force_update;
+    spec.task.force_update = current;
+    if service.spec.makes(&spec.task, &spec.ports) {
+        return false;
+    }
+    let tasks = state.tasks_of(&service.id);
+    for task in tasks.filter(|task| task.is_member() && task.is_healthy()) {
+        spec.task.force_update = task.spec.force_update;
+        if spec.makes(&task.spec, &task.ports) {
+            return true;
+        }
+    }
+    spec.task.force_update = current;
+    false
+}
+
+/// Judges each service of a deployment.
+#[must_use]
+pub fn reports(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Report> {
+    let one = |spec: &ServiceSpec| {
+        let name = &spec.name;
+        let Some(service) = state.service_named(name) else {
+            return Report::failed(name, format!("service {name} was removed in the meantime"));
+        };
+        let reached = service.update_status.as_ref().map(|status| status.state);
+        let aim = match reached {
+            _ if has_tasks_of(service, spec) => Aim::Rollback,
+            Some(
+                UpdateState::RollbackStarted
+                | UpdateState::RollbackPaused
+                | UpdateState::RollbackCompleted,
+            ) => Aim::Update,
+            _ => {
+                let reason = format!("another command has changed service {name} in the meantime");
+                return Report::failed(name, reason);
+            }
+        };
+        let goal = goal(aim, deployment.started_at, deployment.patience);
+        verdict::judge(state, &service.id, &goal, now)
+    };
+    deployment.services.iter().map(one).collect()
+}
+
+fn goal(aim: Aim, since: Timestamp, patience: Duration) -> Goal {
+    Goal {
+        aim,
+        since,
+        earlier_update: None,
+        patience,
+    }
+}
+
+/// The failure that stands for all: one of a service that failed itself, and did not only wait for another.
+#[must_use]
+pub fn first_failure(reports: &[Report]) -> Option<&Failure> {
+    let is_own = |report: &&Report| {
+        let failure = report.failure();
+        failure.is_some_and(|failure| failure.service == report.progress.name)
+    };
+    let own = reports.iter().find(is_own).into_iter();
+    own.chain(reports).find_map(Report::failure)
+}
+
+/// Ends deployments that have their verdict, starts the rollbacks that they asked for, and removes what is no longer
+/// needed. Verdicts change as time passes, so this must run on a timer.
+#[must_use]
+pub fn advance(state: &State, now: Timestamp, seed: u64) -> Vec<Command> {
+    let expired = state.all_staged();
+    let expired = expired.filter(|staged| now.since(staged.at) >= STAGED_FOR);
+    let mut commands: Vec<Command> = expired
+        .map(|staged| Command::DiscardStaged {
+            id: staged.id.clone(),
+        })
+        .collect();
+    let mut random = Random::for_version(seed, state.version().0);
+    for latest in latest(state) {
+        if state.services_of(&latest.stack).next().is_none() {
+            let stack = latest.stack.clone();
+            commands.push(Command::ForgetStack { stack });
+        } else if latest.state == DeploymentState::Running {
+            commands.extend(end(state, latest, now));
+        } else if latest.state == DeploymentState::Failed && latest.rolls_back {
+            commands.extend(roll_back(state, latest, now, &mut random));
+        }
+    }
+    commands
+}
+
+/// The latest deployment of each stack, ordered by the stack's name.
+#[must_use]
+pub fn latest(state: &State) -> Vec<&Deployment> {
+    let mut all: Vec<&Deployment> = state.deployments().collect();
+    all.sort_by_key(|one| (&one.stack, std::cmp::Reverse(one.number)));
+    all.dedup_by_key(|one| &one.stack);
+    all
+}
+
+fn end(state: &State, deployment: &Deployment, now: Timestamp) -> Option<Command> {
+    let reports = reports(state, deployment, now);
+    let failure = first_failure(&reports).cloned();
+    let rolls_back = failure.is_some() && deployment.rolls_back;
+    let is_open = reports.iter().any(|one| one.verdict == Verdict::Open);
+    (rolls_back || !is_open).then(|| {
+        Command::EndDeployment(Box::new(DeploymentEnd {
+            id: deployment.id.clone(),
+            failure: failure.map(|failure| Failure {
+                reason: cut(failure.reason, MAX_REASON_BYTES),
+                ..failure
+            }),
+            rolls_back,
+            completed: completed(state, deployment.services.iter()),
+        }))
+    })
+}
+
+/// The names of those services whose tasks have all ended with exit code 0.
+fn completed<'a>(state: &State, specs: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
+    let has_completed = |service: &&Service| {
+        let members = state.tasks_of(&service.id).filter(|task| task.is_member());
+        let mut states = members.map(|task| task.status.state).peekable();
+        states.peek().is_some() && states.all(|state| state == TaskState::Complete)
+    };
+    let services = specs.filter_map(|spec| state.service_named(&spec.name));
+    let services = services.filter(has_completed);
+    services.map(|service| service.spec.name.clone()).collect()
+}
+
+/// Starts the rollback that a failed deployment asked for, or records why there is none.
+fn roll_back(
+    state: &State,
+    failed: &Deployment,
+    now: Timestamp,
+    random: &mut Random,
+) -> Vec<Command> {
+    let started = target(state, &failed.stack, None).and_then(|target| {
+        let new = NewDeployment {
+            id: DeploymentId::from_random(random.next_u128()),
+            stack: failed.stack.clone(),
+            number: 0,
+            user: failed.user.clone(),
+            changes: 0,
+            restores: Some(target.number),
+            rolls_back: false,
+            patience: failed.patience,
+        };
+        let changes = rollback(state, target, random);
+        Ok(start(state, new, changes, now, random)?)
+    });
+    started.unwrap_or_else(|refusal| {
+        let failure = failed.failure.clone().map(|failure| Failure {
+            reason: format!("{}; it was not rolled back: {refusal}", failure.reason),
+            ..failure
+        });
+        vec![Command::EndDeployment(Box::new(DeploymentEnd {
+            id: failed.id.clone(),
+            failure,
+            rolls_back: false,
+            completed: failed.completed.clone(),
+        }))]
+    })
+}

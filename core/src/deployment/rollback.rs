@@ -1,0 +1,167 @@
+//! Returns a stack to an earlier deployment.
+//!
+//! Services, secrets and configs go back together, and services that were added since are removed. Some things stay:
+//!
+//! | what stays | why |
+//! |---|---|
+//! | jobs and migrations | any change would run them again |
+//! | volumes and networks | a rollback loses no data |
+//! | registry credentials and certificates | the earlier ones may have expired |
+//! | the number of tasks that autoscaling chose | the load has not changed |
+
+use std::mem::discriminant;
+
+use super::keep_running_tasks;
+use crate::apply::Rejection;
+use crate::edit::keep_autoscaling;
+use crate::model::{
+    Deployment, DeploymentState, FileId, Service, ServiceId, ServiceSpec, StackChange, is_of,
+};
+use crate::random::Random;
+use crate::state::State;
+use crate::verdict::is_one_time;
+
+/// Why a stack cannot be rolled back.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoRollback {
+    /// The stack does not exist, or was never deployed as a whole.
+    #[error("stack {0} has no deployments: `swarmlet stack ls` lists the stacks")]
+    NoHistory(String),
+    /// No deployment has succeeded.
+    #[error("no earlier deployment of stack {0} has succeeded: correct the files, and deploy them")]
+    NoSuccess(String),
+    /// All earlier successes are what runs now, or were rolled back.
+    #[error(
+        "stack {0} has no earlier success that differs from what runs now: choose a deployment of `swarmlet stack \
+         history {0}` with --to"
+    )]
+    NothingElse(String),
+    /// The number is wrong, or too old.
+    #[error(
+        "stack {0} has no deployment {1}: `swarmlet stack history {0}` lists those that are kept"
+    )]
+    NotFound(String, u32),
+    /// The chosen deployment failed or still runs.
+    #[error(
+        "deployment {1} of stack {0} has not succeeded: choose another one of `swarmlet stack history {0}`"
+    )]
+    NotGood(String, u32),
+    /// The cluster has changed so that the earlier specifications are no longer valid.
+    #[error(transparent)]
+    Refused(#[from] Rejection),
+}
+
+/// The deployment to return to: the chosen one, else the last success if a later deployment has failed or still runs,
+/// else the success before it. Successes that would change nothing are skipped, because pipelines deploy unchanged files.
+///
+/// # Errors
+/// There is no such deployment.
+pub fn target<'a>(
+    state: &'a State,
+    stack: &str,
+    chosen: Option<u32>,
+) -> Result<&'a Deployment, NoRollback> {
+    let mut history = state.history(stack);
+    let name = stack.to_owned();
+    let latest = *history.last().ok_or(NoRollback::NoHistory(name.clone()))?;
+    if let Some(number) = chosen {
+        return match history.into_iter().find(|one| one.number == number) {
+            Some(one) if one.failure.is_none() && one.ended_at.is_some() => Ok(one),
+            Some(_) => Err(NoRollback::NotGood(name, number)),
+            None => Err(NoRollback::NotFound(name, number)),
+        };
+    }
+    history.retain(|one| one.state == DeploymentState::Succeeded && one.number != latest.number);
+    if latest.state != DeploymentState::Succeeded {
+        return history.pop().ok_or(NoRollback::NoSuccess(name));
+    }
+    let mut earlier = history.into_iter();
+    let found = earlier.rfind(|one| differs(state, one));
+    found.ok_or(NoRollback::NothingElse(name))
+}
+
+fn differs(state: &State, target: &Deployment) -> bool {
+    let changes = rollback(state, target, &mut Random::new(0));
+    changes.iter().any(|change| match change {
+        StackChange::PutService { spec, .. } => state
+            .service_named(&spec.name)
+            .is_none_or(|service| service.spec.in_effect() != spec.in_effect()),
+        StackChange::RetireFile(_) => false,
+        _ => true,
+    })
+}
+
+/// The changes that return a stack to a deployment.
+#[must_use]
+pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<StackChange> {
+    let specs = target.services.iter();
+    let specs = specs.filter(|spec| !has_run(state, target, spec));
+    let specs: Vec<ServiceSpec> = specs.map(|spec| restored(state, spec)).collect();
+    let files = target.files.iter();
+    let files = files.filter(|id| is_restored(state, target, id));
+    let mut changes: Vec<StackChange> = files.cloned().map(StackChange::RestoreFile).collect();
+    let gone = state.services_of(&target.stack).filter(|service| {
+        match specs.iter().find(|spec| spec.name == service.spec.name) {
+            // The mode of a service cannot change.
+            Some(spec) => discriminant(&spec.mode) != discriminant(&service.spec.mode),
+            None => was_added(state, target, service),
+        }
+    });
+    changes.extend(gone.map(|service| StackChange::RemoveService(service.id.clone())));
+    changes.extend(specs.into_iter().map(|spec| StackChange::PutService {
+        id: ServiceId::from_random(random.next_u128()),
+        spec: Box::new(spec),
+    }));
+    let later = state.files().filter(|file| {
+        !file.replaced
+            && is_of(&file.spec.labels, &target.stack)
+            && !target.files.contains(&file.id)
+    });
+    changes.extend(later.map(|file| StackChange::RetireFile(file.id.clone())));
+    changes
+}
+
+/// Whether a service of the deployment ran to completion.
+fn has_run(state: &State, target: &Deployment, spec: &ServiceSpec) -> bool {
+    spec.mode.is_job()
+        || target.completed.contains(&spec.name)
+        || state.service_named(&spec.name).is_some_and(|service| {
+            service.spec.mode.kind() == spec.mode.kind() && is_one_time(state, service)
+        })
+}
+
+/// Whether a later deployment has created a service. Services that an earlier one left behind, or that a user created by
+/// hand, stay.
+fn was_added(state: &State, target: &Deployment, service: &Service) -> bool {
+    let has_it = |one: &Deployment| one.services.iter().any(|it| it.name == service.spec.name);
+    let mut later = state.history(&target.stack).into_iter();
+    service.created_at > target.started_at
+        && !has_it(target)
+        && later.any(|one| one.number > target.number && has_it(one))
+}
+
+fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
+    let mut spec = earlier.clone();
+    if let Some(service) = state.service_named(&spec.name) {
+        if spec.autoscale.is_some() {
+            keep_autoscaling(&service.spec, &mut spec);
+        }
+        spec.task.renew_credentials(&service.spec.task);
+        spec.renew_certificates(&service.spec);
+        keep_running_tasks(state, service, &mut spec);
+    }
+    spec
+}
+
+/// Whether an earlier version of a secret or a config becomes the current one again.
+fn is_restored(state: &State, target: &Deployment, id: &FileId) -> bool {
+    let Some(file) = state.file(id).filter(|file| file.replaced) else {
+        return false;
+    };
+    let Some(current) = state.file_named(file.kind, &file.spec.name) else {
+        return true;
+    };
+    let mut ports = state.services().flat_map(|service| service.spec.tls());
+    is_of(&current.spec.labels, &target.stack)
+        && !ports.any(|tls| tls.secret_id.as_ref() == Some(&current.id))
+}

@@ -1,0 +1,485 @@
+use super::*;
+use crate::model::{
+    Content, FileId, FileKind, FileReference, FileSpec, NAMESPACE_LABEL, RestartCondition,
+    ServiceId, ServiceMode, Task,
+};
+use crate::testing::{World, ingress, spec};
+
+const STACK: &str = "shop";
+
+/// A cluster with one stack. Tasks whose image is `broken` fail, those that are not restarted complete, and all others
+/// run.
+struct Shop {
+    world: World,
+    random: Random,
+    rolls_back: bool,
+}
+
+fn service(name: &str, image: &str) -> ServiceSpec {
+    let mut spec = spec(name, 1);
+    spec.labels
+        .insert(NAMESPACE_LABEL.to_owned(), STACK.to_owned());
+    image.clone_into(&mut spec.task.containers[0].image);
+    spec
+}
+
+fn published(name: &str, port: u16) -> ServiceSpec {
+    ServiceSpec {
+        ports: vec![ingress(port, 80)],
+        ..service(name, "v1")
+    }
+}
+
+fn migration(image: &str) -> ServiceSpec {
+    let mut spec = service("migrate", image);
+    spec.task.restart.condition = Some(RestartCondition::None);
+    spec
+}
+
+impl Shop {
+    fn new() -> Self {
+        Self {
+            world: World::new(1),
+            random: Random::new(1),
+            rolls_back: false,
+        }
+    }
+
+    fn header(&mut self) -> NewDeployment {
+        NewDeployment {
+            id: DeploymentId::from_random(self.random.next_u128()),
+            stack: STACK.to_owned(),
+            number: self.world.state.next_deployment(STACK),
+            user: "ci".to_owned(),
+            changes: 0,
+            restores: None,
+            rolls_back: self.rolls_back,
+            patience: verdict::PATIENCE,
+        }
+    }
+
+    fn put(&mut self, mut spec: ServiceSpec) -> StackChange {
+        if let Some(service) = self.world.state.service_named(&spec.name) {
+            continue_service(&self.world.state, service, &mut spec);
+        }
+        let id = ServiceId::from_random(self.random.next_u128());
+        let spec = Box::new(spec);
+        StackChange::PutService { id, spec }
+    }
+
+    fn secret(&mut self, content: &str) -> StackChange {
+        StackChange::PutFile {
+            id: FileId::from_random(self.random.next_u128()),
+            kind: FileKind::Secret,
+            spec: FileSpec {
+                name: "key".to_owned(),
+                labels: service("", "").labels,
+                content: Content(content.into()),
+                is_template: false,
+            },
+        }
+    }
+
+    fn start(&mut self, changes: Vec<StackChange>, restores: Option<u32>) -> Result<(), String> {
+        let new = NewDeployment {
+            restores,
+            ..self.header()
+        };
+        let commands = start(
+            &self.world.state,
+            new,
+            changes,
+            self.world.now,
+            &mut self.random,
+        );
+        for command in commands.map_err(|refusal| refusal.to_string())? {
+            self.world.ok(command);
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, specs: &[ServiceSpec]) -> Result<(), String> {
+        let changes = specs.iter().map(|spec| self.put(spec.clone())).collect();
+        self.start(changes, None)
+    }
+
+    #[track_caller]
+    fn deploy(&mut self, specs: &[ServiceSpec]) {
+        self.begin(specs).unwrap();
+        self.run();
+    }
+
+    fn roll_back(&mut self, to: Option<u32>) -> Result<(), String> {
+        let state = self.world.state.clone();
+        let target = target(&state, STACK, to).map_err(|refusal| refusal.to_string())?;
+        let changes = rollback(&state, target, &mut self.random);
+        self.start(changes, Some(target.number))?;
+        self.run();
+        Ok(())
+    }
+
+    /// Lets half a minute pass.
+    fn run(&mut self) {
+        for _ in 0..30 {
+            self.world.settle();
+            let state = self.world.state.clone();
+            for task in state
+                .tasks()
+                .filter(|task| task.is_live() && task.node.is_some())
+            {
+                if let Some(next) = next_state(task) {
+                    self.world.report(&task.id, next);
+                }
+            }
+            self.world.settle();
+            let (state, now) = (&self.world.state, self.world.now);
+            let mut commands = advance(state, now, 7);
+            commands.extend(crate::files::clean_up(state));
+            let draining = state.tasks().filter(|task| task.draining.is_some());
+            commands.extend(draining.map(|task| Command::SetDesired {
+                id: task.id.clone(),
+                desired: TaskState::Shutdown,
+            }));
+            for command in commands {
+                self.world.ok(command);
+            }
+            self.world.pass(Duration::from_secs(1));
+        }
+    }
+
+    fn history(&self) -> Vec<String> {
+        let history = self.world.state.history(STACK).into_iter();
+        let lines = history.map(|one| match one.restores {
+            Some(target) => format!("{} {} (to {target})", one.number, one.state),
+            None => format!("{} {}", one.number, one.state),
+        });
+        lines.collect()
+    }
+
+    fn reason(&self, number: u32) -> String {
+        let mut history = self.world.state.history(STACK).into_iter();
+        let found = history.find(|one| one.number == number).unwrap();
+        found.failure.clone().unwrap().reason
+    }
+
+    fn images(&self) -> Vec<String> {
+        let services = self.world.state.services_of(STACK);
+        let mut images: Vec<String> = services
+            .map(|one| format!("{} {}", one.spec.name, one.spec.task.containers[0].image))
+            .collect();
+        images.sort();
+        images
+    }
+
+    fn named(&self, name: &str) -> Service {
+        self.world.state.service_named(name).unwrap().clone()
+    }
+}
+
+fn next_state(task: &Task) -> Option<TaskState> {
+    Some(match task.desired {
+        TaskState::Ready => TaskState::Ready,
+        TaskState::Running if task.spec.containers[0].image == "broken" => TaskState::Failed,
+        TaskState::Running if task.spec.restart.condition() == RestartCondition::None => {
+            TaskState::Complete
+        }
+        TaskState::Running => TaskState::Running,
+        desired if desired > TaskState::Running => TaskState::Shutdown,
+        _ => return None,
+    })
+}
+
+#[test]
+fn any_valid_final_state_is_accepted() {
+    let mut shop = Shop::new();
+    shop.deploy(&[published("blue", 80), published("green", 81)]);
+    shop.deploy(&[published("blue", 81), published("green", 80)]);
+    assert_eq!(shop.history(), ["1 succeeded", "2 succeeded"]);
+    shop.roll_back(None).unwrap();
+    assert_eq!(shop.named("blue").spec.ports[0].published, 80);
+}
+
+#[test]
+fn a_refused_deployment_changes_nothing() {
+    let mut shop = Shop::new();
+    shop.deploy(&[published("blue", 80)]);
+    shop.world.create(9, spec("foreign", 0));
+    let global = ServiceSpec {
+        mode: ServiceMode::Global {},
+        ..published("blue", 80)
+    };
+    for (last, expected) in [
+        (
+            published("green", 80),
+            "service green: port '80' is already in use by service 'blue'",
+        ),
+        (global, "service blue: service mode change is not allowed"),
+        (
+            service("foreign", "v1"),
+            "service foreign: name conflicts with an existing object",
+        ),
+    ] {
+        let changes = vec![
+            shop.secret("a"),
+            shop.put(service("new", "v1")),
+            shop.put(last),
+        ];
+        let new = NewDeployment {
+            changes: 3,
+            ..shop.header()
+        };
+        shop.world.propose(staging(&new.id, 0, changes));
+        let refusal = shop.world.refusal(Command::StartDeployment(Box::new(new)));
+        assert!(refusal.starts_with(expected), "{refusal}");
+    }
+    assert_eq!(shop.world.state.all_staged().count(), 3);
+    shop.world.pass(STAGED_FOR);
+    shop.run();
+    assert_eq!(shop.world.state.all_staged().count(), 0);
+    assert_eq!(shop.history(), ["1 succeeded"]);
+}
+
+#[test]
+fn requests_may_be_repeated_but_not_lost() {
+    let mut shop = Shop::new();
+    let new = NewDeployment {
+        changes: 2,
+        ..shop.header()
+    };
+    let changes = vec![shop.put(service("a", "v1")), shop.put(service("b", "v1"))];
+    let (staged, begin) = (
+        staging(&new.id, 0, changes),
+        Command::StartDeployment(Box::new(new)),
+    );
+    let lost = Rejection::NotStaged.to_string();
+    assert_eq!(shop.world.refusal(staged[1].clone()), lost);
+    shop.world.ok(staged[0].clone());
+    assert_eq!(shop.world.refusal(begin.clone()), lost);
+    assert_eq!(shop.images(), [""; 0]);
+    for _ in 0..2 {
+        for command in staged.iter().chain([&begin]) {
+            shop.world.ok(command.clone());
+        }
+    }
+    assert_eq!(shop.history(), ["1 running"]);
+    assert_eq!(shop.world.state.all_staged().count(), 0);
+}
+
+#[test]
+fn an_unchanged_broken_stack_fails_again() {
+    let mut shop = Shop::new();
+    for _ in 0..3 {
+        shop.deploy(&[service("web", "broken"), service("db", "v1")]);
+    }
+    assert_eq!(shop.history(), ["1 failed", "2 failed", "3 failed"]);
+    let refusal = shop.roll_back(None).unwrap_err();
+    assert!(
+        refusal.starts_with("no earlier deployment of stack shop has succeeded"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn only_a_failed_migration_runs_again() {
+    for (image, runs_again) in [("broken", true), ("v1", false)] {
+        let mut shop = Shop::new();
+        shop.deploy(&[migration(image)]);
+        let first = shop.named("migrate").spec_version;
+        shop.deploy(&[migration(image)]);
+        assert_eq!(shop.named("migrate").spec_version != first, runs_again);
+    }
+}
+
+#[test]
+fn a_failure_waits_for_the_other_services_unless_a_rollback_follows() {
+    for (rolls_back, expected) in [(false, None), (true, Some("a"))] {
+        let mut shop = Shop::new();
+        shop.rolls_back = rolls_back;
+        shop.begin(&[service("a", "v1"), service("b", "v1")])
+            .unwrap();
+        let id = shop.named("a").id;
+        shop.world.ok(Command::RemoveService { id });
+        let ends = advance(&shop.world.state, shop.world.now, 7);
+        let failed = ends.into_iter().find_map(|command| match command {
+            Command::EndDeployment(end) => Some(end.failure?.service),
+            _ => None,
+        });
+        assert_eq!(failed.as_deref(), expected);
+    }
+}
+
+#[test]
+fn later_commands_end_a_deployment() {
+    let mut shop = Shop::new();
+    shop.begin(&[service("web", "v1")]).unwrap();
+    shop.begin(&[service("web", "v2")]).unwrap();
+    assert_eq!(
+        shop.reason(1),
+        "deployment 2 replaced it before it had ended"
+    );
+    let web = shop.named("web");
+    shop.world.ok(Command::UpdateService {
+        id: web.id,
+        expected: web.version,
+        spec: Box::new(service("web", "v3")),
+    });
+    shop.run();
+    assert_eq!(
+        shop.reason(2),
+        "another command has changed service web in the meantime"
+    );
+}
+
+#[test]
+fn a_rollback_goes_back_one_success_at_a_time() {
+    let mut shop = Shop::new();
+    for image in ["v1", "v2", "v3", "v3", "broken"] {
+        shop.deploy(&[service("web", image)]);
+    }
+    for image in ["web v3", "web v2", "web v1"] {
+        shop.roll_back(None).unwrap();
+        assert_eq!(shop.images(), [image]);
+    }
+    assert_eq!(
+        shop.history()[4..],
+        [
+            "5 rolled back",
+            "6 rolled back (to 4)",
+            "7 rolled back (to 2)",
+            "8 succeeded (to 1)"
+        ]
+    );
+    assert!(
+        shop.roll_back(None)
+            .unwrap_err()
+            .contains("no earlier success that differs")
+    );
+    assert!(
+        shop.roll_back(Some(5))
+            .unwrap_err()
+            .contains("has not succeeded")
+    );
+    assert!(
+        shop.roll_back(Some(9))
+            .unwrap_err()
+            .contains("has no deployment 9")
+    );
+    shop.roll_back(Some(3)).unwrap();
+    assert_eq!(shop.images(), ["web v3"]);
+}
+
+#[test]
+fn a_rollback_returns_services_and_secrets_but_runs_no_migration() {
+    let mut shop = Shop::new();
+    let mut web = service("web", "v1");
+    let mut key = FileReference::new("key");
+    key.normalize(FileKind::Secret);
+    web.task.containers[0].secrets = vec![key];
+    let deploy = |shop: &mut Shop, content, specs: &[ServiceSpec]| {
+        let mut changes = vec![shop.secret(content)];
+        changes.extend(specs.iter().map(|spec| shop.put(spec.clone())));
+        shop.start(changes, None).unwrap();
+        shop.run();
+    };
+    deploy(&mut shop, "first", &[web.clone(), migration("v1")]);
+    let first = shop.named("web").spec;
+    deploy(&mut shop, "second", &[web.clone(), migration("v2")]);
+    deploy(
+        &mut shop,
+        "third",
+        &[web.clone(), migration("v3"), service("added", "v1")],
+    );
+    shop.world.create(9, service("by-hand", "v1"));
+    let migrate = shop.named("migrate");
+    shop.roll_back(Some(1)).unwrap();
+    assert_eq!(shop.images(), ["by-hand v1", "migrate v3", "web v1"]);
+    assert_eq!(
+        (shop.named("migrate"), shop.named("web").spec),
+        (migrate, first)
+    );
+    let current = shop
+        .world
+        .state
+        .file_named(FileKind::Secret, "key")
+        .unwrap();
+    assert_eq!(current.spec.content.0, b"first");
+    let version = shop.named("web").spec_version;
+    deploy(&mut shop, "first", &[web, migration("v3")]);
+    assert_eq!(
+        shop.named("web").spec_version,
+        version,
+        "the files are what runs"
+    );
+
+    for id in shop
+        .world
+        .state
+        .clone()
+        .services()
+        .map(|one| one.id.clone())
+    {
+        shop.world.ok(Command::RemoveService { id });
+    }
+    shop.run();
+    assert_eq!(
+        (shop.history().len(), shop.world.state.files().count()),
+        (0, 1)
+    );
+}
+
+#[test]
+fn a_failure_is_rolled_back_if_asked_to() {
+    let mut shop = Shop::new();
+    shop.rolls_back = true;
+    shop.deploy(&[service("web", "broken")]);
+    assert!(
+        shop.reason(1)
+            .contains("; it was not rolled back: no earlier deployment")
+    );
+    shop.deploy(&[service("web", "v1")]);
+    shop.deploy(&[service("web", "broken")]);
+    assert_eq!(
+        shop.history(),
+        [
+            "1 failed",
+            "2 succeeded",
+            "3 rolled back",
+            "4 succeeded (to 2)"
+        ]
+    );
+    assert_eq!(shop.images(), ["web v1"]);
+}
+
+#[test]
+fn a_stack_that_other_commands_made_can_be_returned_to() {
+    let mut shop = Shop::new();
+    shop.world.create(1, service("web", "v1"));
+    for (image, history) in [("v1", 3), ("v2", 6)] {
+        shop.world.update(1, |spec| {
+            image.clone_into(&mut spec.task.containers[0].image)
+        });
+        shop.run();
+        shop.deploy(&[service("web", "broken")]);
+        shop.roll_back(None).unwrap();
+        assert_eq!(
+            (shop.images(), shop.history().len()),
+            (vec![format!("web {image}")], history)
+        );
+    }
+}
+
+#[test]
+fn the_last_success_outlives_any_number_of_failures() {
+    let mut shop = Shop::new();
+    shop.deploy(&[service("web", "v1")]);
+    shop.deploy(&[service("web", "v2")]);
+    for _ in 0..12 {
+        shop.begin(&[service("web", "broken")]).unwrap();
+    }
+    let history = shop.history();
+    assert_eq!(history.len(), Deployment::KEPT + 1);
+    assert_eq!(history[..2], ["2 succeeded", "5 failed"]);
+    shop.roll_back(None).unwrap();
+    assert_eq!(shop.history().len(), Deployment::KEPT);
+    assert_eq!(shop.images(), ["web v2"]);
+}

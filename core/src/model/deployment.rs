@@ -1,0 +1,204 @@
+//! A deployment: one change of a whole stack, and its result. [`deployment`](crate::deployment) has the design.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::file::{FileKind, FileSpec};
+use super::id::{DeploymentId, FileId, NetworkId, ServiceId, TaskId};
+use super::network::NetworkSpec;
+use super::service::ServiceSpec;
+use super::time::Timestamp;
+
+/// A deployment as it is stored in the replicated state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deployment {
+    /// Its identifier. The client chooses it, so that a repeated request starts no second deployment.
+    pub id: DeploymentId,
+    /// The name of its stack.
+    pub stack: String,
+    /// Its position in the history of the stack, from 1.
+    pub number: u32,
+    /// Who started it, by the client's own account. Empty for a record of what ran before another deployment.
+    pub user: String,
+    /// When the cluster accepted it.
+    pub started_at: Timestamp,
+    /// When it got its verdict.
+    pub ended_at: Option<Timestamp>,
+    /// Its state.
+    pub state: DeploymentState,
+    /// Why it failed. The failure stays when the deployment is rolled back.
+    pub failure: Option<Failure>,
+    /// The number of the deployment that it returns to, if it is a rollback.
+    pub restores: Option<u32>,
+    /// Whether a rollback follows if it fails.
+    pub rolls_back: bool,
+    /// How long it waits for a node that can run its tasks.
+    pub patience: Duration,
+    /// The specifications of its services, with the chosen ports and the versions of secrets and configs.
+    pub services: Vec<ServiceSpec>,
+    /// The stack's current secrets and configs, once the deployment was applied.
+    pub files: Vec<FileId>,
+    /// The objects that it changed.
+    pub applied: Vec<Applied>,
+    /// The services whose tasks had all ended with exit code 0 at its end. A rollback does not run them again.
+    pub completed: Vec<String>,
+}
+
+impl Deployment {
+    /// The number of latest deployments that a stack keeps. It also keeps the last one that succeeded.
+    pub const KEPT: usize = 10;
+
+    /// The maximum number of changes in one deployment.
+    pub const MAX_CHANGES: u32 = 5_000;
+}
+
+/// State of a deployment.
+///
+/// ```text
+/// running → succeeded ─┬→ rolled back, once a rollback to an earlier deployment has succeeded
+///         ↘ failed ────┘
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeploymentState {
+    /// It has no verdict yet.
+    Running,
+    /// All its services ran as specified.
+    Succeeded,
+    /// A service did not, or a later deployment replaced it before its verdict.
+    Failed,
+    /// A rollback has undone it.
+    RolledBack,
+}
+
+impl fmt::Display for DeploymentState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Running => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::RolledBack => "rolled back",
+        })
+    }
+}
+
+/// Why a service does not run as specified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// The name of the service that caused it; empty if no single one did.
+    pub service: String,
+    /// The cause, as a sentence that names the service.
+    pub reason: String,
+    /// The task whose log tells more.
+    pub task: Option<TaskId>,
+}
+
+/// What a deployment did to one object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Applied {
+    /// `network`, `secret`, `config` or `service`.
+    pub kind: String,
+    /// The object's name.
+    pub name: String,
+    /// What happened to it.
+    pub action: AppliedAction,
+}
+
+/// What happened to an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AppliedAction {
+    /// It did not exist before.
+    Created,
+    /// It got another specification or content, or its tasks were started again.
+    Updated,
+    /// The stack no longer has it.
+    Removed,
+}
+
+impl fmt::Display for AppliedAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Created => "created",
+            Self::Updated => "updated",
+            Self::Removed => "removed",
+        })
+    }
+}
+
+/// One part of a deployment. It has no effect before the deployment starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StackChange {
+    /// Creates a network, unless an equal one exists.
+    PutNetwork {
+        /// Its identifier if it is new.
+        id: NetworkId,
+        /// Its specification.
+        spec: NetworkSpec,
+    },
+    /// Creates a secret or a config, or replaces the one of this name.
+    PutFile {
+        /// The identifier of the version if its content is new.
+        id: FileId,
+        /// Whether it is secret.
+        kind: FileKind,
+        /// Its specification.
+        spec: FileSpec,
+    },
+    /// Makes an earlier version of a secret or a config the current one.
+    RestoreFile(FileId),
+    /// Removes a secret or a config once nothing can return to it.
+    RetireFile(FileId),
+    /// Creates a service, or replaces the specification of the stack's service with this name.
+    PutService {
+        /// Its identifier if it is new.
+        id: ServiceId,
+        /// Its specification.
+        spec: Box<ServiceSpec>,
+    },
+    /// Removes a service, unless it is gone.
+    RemoveService(ServiceId),
+}
+
+/// The changes of a deployment that has not started. Together they may be larger than a log entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Staged {
+    /// The deployment.
+    pub id: DeploymentId,
+    /// When the last change was added.
+    pub at: Timestamp,
+    /// The changes, in the order in which they apply.
+    pub changes: Vec<StackChange>,
+}
+
+/// What starts a deployment, apart from its staged changes. [`Deployment`] describes the fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewDeployment {
+    /// Its identifier.
+    pub id: DeploymentId,
+    /// The name of its stack.
+    pub stack: String,
+    /// Its number. It is refused if another deployment has got this number first.
+    pub number: u32,
+    /// Who starts it.
+    pub user: String,
+    /// The number of its staged changes. Without any, it records all services of the stack as they are.
+    pub changes: u32,
+    /// The deployment that it returns to.
+    pub restores: Option<u32>,
+    /// Whether a rollback follows if it fails.
+    pub rolls_back: bool,
+    /// How long it waits for a node.
+    pub patience: Duration,
+}
+
+/// The verdict on a deployment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeploymentEnd {
+    /// The deployment.
+    pub id: DeploymentId,
+    /// `None` if it succeeded.
+    pub failure: Option<Failure>,
+    /// Whether a rollback follows.
+    pub rolls_back: bool,
+    /// See [`Deployment::completed`].
+    pub completed: Vec<String>,
+}

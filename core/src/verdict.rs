@@ -1,0 +1,379 @@
+//! Decides whether a service runs as specified. Every command that waits, and every deployment, shows this verdict and
+//! has no rules of its own.
+//!
+//! ```text
+//! open ─▶ all tasks run ─▶ they have run for `monitor` ─▶ their ports answer ─▶ converged
+//!   └──────────┴────────────────────┴─────────────────────────────┴──────────▶ failed
+//! ```
+//!
+//! The verdict depends only on the state and the time, and not on whether the last command changed anything.
+//!
+//! | a service fails if | after |
+//! |---|---|
+//! | its update is paused or rolled back | the updater's decision |
+//! | a slot fails again and again | [`MAX_FAILURES`] failures in a row |
+//! | the restart policy gives up a task that failed | all other tasks run or have ended |
+//! | no node can run a task | [`Goal::patience`] |
+//! | a task fails its checks and is not replaced | [`UNHEALTHY`] |
+//! | no published TCP port answers | the time in `ports.rs` |
+//! | no task starts | the progress deadline of its updates |
+//! | it waits for a service that fails, or does not exist | at once |
+//!
+//! Jobs, and services whose completion others wait for, converge once all their tasks have completed.
+
+mod ports;
+mod tally;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::model::{
+    Condition, Failure, RestartCondition, Service, ServiceId, Task, TaskState, Timestamp,
+    UpdateState, UpdateStatus,
+};
+use crate::rules::STABLE_RUN;
+use crate::scheduler;
+use crate::state::State;
+
+pub use ports::ServedPort;
+use tally::Tally;
+pub use tally::{JobProgress, MAX_SLOTS, Progress, SlotProgress};
+pub(crate) use tally::{is_crashing, is_one_time};
+
+/// The default of [`Goal::patience`]. A node needs less to reconnect after a change of leader.
+pub const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The first start of a task may fail because another service was not ready yet.
+const MAX_FAILURES: u32 = 3;
+
+/// How long a further task is watched if others of its specification have already proved it.
+const GLANCE: Duration = Duration::from_secs(1);
+
+/// How long a task is watched that is never restarted and shows no sign of being a server. It may be a job that does not
+/// say so, or a worker that never ends.
+const MAYBE_JOB: Duration = Duration::from_secs(30);
+
+/// How long a task may fail its checks while it keeps running.
+const UNHEALTHY: Duration = Duration::from_secs(60);
+
+/// What a user waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Aim {
+    /// The desired number of tasks runs, of any version.
+    Tasks,
+    /// All tasks have the current specification, and it is not the result of a rollback.
+    Update,
+    /// All tasks have the current specification.
+    Rollback,
+}
+
+/// The question that [`judge`] answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Goal {
+    /// What to wait for.
+    pub aim: Aim,
+    /// When the wait began. Time limits begin no earlier.
+    pub since: Timestamp,
+    /// When the service's last update before the wait began. The result of that update does not count.
+    pub earlier_update: Option<Timestamp>,
+    /// How long to wait for a node that can run the tasks. It also raises all shorter time limits.
+    pub patience: Duration,
+}
+
+/// Whether a service runs as specified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// It is too early to tell.
+    Open,
+    /// It does.
+    Converged,
+    /// It will not, unless something else changes.
+    Failed(Failure),
+}
+
+/// The verdict on a service, with what led to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// The result.
+    pub verdict: Verdict,
+    /// The state of its tasks.
+    pub progress: Progress,
+    /// Its published ports, once it has converged.
+    pub ports: Vec<ServedPort>,
+    /// What the user should know, although it has converged.
+    pub warnings: Vec<String>,
+}
+
+impl Report {
+    /// The report on a service whose tasks cannot be judged.
+    #[must_use]
+    pub fn failed(name: &str, reason: String) -> Self {
+        Self {
+            verdict: Verdict::Failed(Failure {
+                service: name.to_owned(),
+                reason,
+                task: None,
+            }),
+            progress: Progress {
+                name: name.to_owned(),
+                ..Progress::default()
+            },
+            ports: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Why the service failed; `None` if it has not.
+    #[must_use]
+    pub fn failure(&self) -> Option<&Failure> {
+        match &self.verdict {
+            Verdict::Failed(failure) => Some(failure),
+            Verdict::Open | Verdict::Converged => None,
+        }
+    }
+}
+
+/// Judges a service.
+#[must_use]
+pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Report {
+    let Some(service) = state.service(id).filter(|service| !service.removing) else {
+        let name = state.service(id).map_or(id.as_str(), |one| &one.spec.name);
+        return Report::failed(name, format!("service {name} was removed in the meantime"));
+    };
+    let status = service.update_status.as_ref();
+    let is_earlier = |status: &UpdateStatus| Some(status.started_at) == goal.earlier_update;
+    // A change of the number of tasks does not continue a paused update.
+    let aim = match status {
+        Some(status) if is_earlier(status) && status.is_paused() => Aim::Tasks,
+        _ => goal.aim,
+    };
+    let case = Case {
+        state,
+        goal,
+        now,
+        tally: Tally::of(state, service, aim),
+    };
+    let ended = status.filter(|status| !is_earlier(status));
+    let failure = ended.and_then(|status| update_failure(state, service, status, aim));
+    let failure = failure.or_else(|| case.failure());
+    let mut report = Report {
+        verdict: Verdict::Open,
+        progress: case.tally.progress(),
+        ports: Vec::new(),
+        warnings: Vec::new(),
+    };
+    match failure.or_else(|| case.blocked()) {
+        Some(failure) => report.verdict = Verdict::Failed(failure),
+        None if case.tally.is_complete() => case.verify(&mut report),
+        None => {}
+    }
+    report
+}
+
+/// The reason, in Docker's words, if an update ended without being completed.
+fn update_failure(
+    state: &State,
+    service: &Service,
+    status: &UpdateStatus,
+    aim: Aim,
+) -> Option<Failure> {
+    let how = match (status.state, aim) {
+        (_, Aim::Tasks) => return None,
+        (UpdateState::Paused, _) => "update paused",
+        (UpdateState::RollbackPaused, _) => "rollback paused",
+        (UpdateState::RollbackCompleted, Aim::Update) => "rolled back",
+        _ => return None,
+    };
+    let name = &service.spec.name;
+    let cause = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
+        Some(task) => format!("{}: {}", task.name(), tally::error_of(task)),
+        None => match Tally::of(state, service, Aim::Update).first_error() {
+            Some(error) => format!("{name}: {error}"),
+            None => name.clone(),
+        },
+    };
+    Some(Failure {
+        service: name.clone(),
+        reason: format!("service {how}: {} ({cause})", status.message),
+        task: status.failed_task.clone(),
+    })
+}
+
+/// A service at one moment.
+struct Case<'a> {
+    state: &'a State,
+    goal: &'a Goal,
+    now: Timestamp,
+    tally: Tally<'a>,
+}
+
+impl Case<'_> {
+    /// Why the service's own tasks will not all run.
+    fn failure(&self) -> Option<Failure> {
+        let failure = self.tally.crashing().or_else(|| self.tally.given_up());
+        failure.or_else(|| self.no_node().or_else(|| self.stuck()))
+    }
+
+    /// How long nothing has happened to the service's tasks. Restarts do not count.
+    fn quiet_for(&self) -> Duration {
+        let service = self.tally.service;
+        let tasks = self.state.tasks_of(&service.id);
+        let first = tasks.filter(|task| task.restart.failures == 0);
+        let times = first.map(|task| task.status.at);
+        self.now.since(times.fold(self.goal.since, Timestamp::max))
+    }
+
+    fn no_node(&self) -> Option<Failure> {
+        let (state, service) = (self.state, self.tally.service);
+        let name = &service.spec.name;
+        let reason = match crate::orchestrator::nowhere(state, service) {
+            Some(reason) if self.tally.newest.is_empty() => {
+                format!("service {name} has no tasks: {reason}")
+            }
+            _ => {
+                let waiting = self.tally.unplaced()?;
+                // The reason in a task is out of date until the scheduler has seen the latest change.
+                let first = waiting.first();
+                let first = first.filter(|task| scheduler::is_homeless(state, task))?;
+                let (count, total) = (waiting.len(), self.tally.total);
+                let reason = first.status.error.as_ref()?;
+                format!("service {name}: {count} of {total} tasks wait for a node: {reason}")
+            }
+        };
+        // Nodes that have just changed may be about to come back, and tasks that stop free their resources.
+        let is_recent = |since| self.now.since(since) < PATIENCE;
+        let is_calm = self.quiet_for() >= self.goal.patience
+            && !state.nodes().any(|node| is_recent(node.status.since))
+            && !state.tasks().any(|one| one.is_live() && !one.is_member());
+        is_calm.then(|| {
+            let reason = format!("{reason}; they start once a node can run them");
+            self.tally.failure(reason, None)
+        })
+    }
+
+    /// Tasks that neither start nor fail. While an update runs, the updater has this deadline.
+    fn stuck(&self) -> Option<Failure> {
+        let (tally, service) = (&self.tally, self.tally.service);
+        if service.waiting || service.is_updating() || tally.is_complete() {
+            return None;
+        }
+        let is_over = |limit: Duration| self.quiet_for() >= limit.max(self.goal.patience);
+        let runs = |task: &&Task| task.status.state == TaskState::Running;
+        let mut running = tally.newest.iter().copied().filter(runs);
+        let name = &service.spec.name;
+        if tally.job.is_some() {
+            // A job may take any time.
+            if running.next().is_some() {
+                return None;
+            }
+        } else if let Some(task) = running.find(|task| !task.is_healthy()) {
+            let reason = format!("service {name}: task {} fails its checks", task.name());
+            return is_over(UNHEALTHY).then(|| tally.failure(reason, Some(task)));
+        }
+        let limit = service.spec.update.progress_deadline();
+        (!limit.is_zero() && is_over(limit)).then(|| {
+            let error = tally.first_error().unwrap_or("its tasks do not start");
+            let seconds = limit.as_secs();
+            let reason = format!("service {name} made no progress in {seconds} s: {error}");
+            let mut late = tally.newest.iter().copied();
+            tally.failure(reason, late.find(|task| !tally.is_well(task)))
+        })
+    }
+
+    /// Why the service waits for another one that cannot become ready.
+    fn blocked(&self) -> Option<Failure> {
+        let service = Some(self.tally.service).filter(|service| service.waiting)?;
+        let waits = |cause: Failure| Failure {
+            reason: format!(
+                "service {} keeps waiting: {}",
+                service.spec.name, cause.reason
+            ),
+            ..cause
+        };
+        let mut left: Vec<_> = service.spec.depends_on.iter().collect();
+        let mut seen = BTreeSet::new();
+        while let Some(dependency) = left.pop() {
+            let name = &dependency.service;
+            let Some(other) = self.state.service_named(name) else {
+                let reason = format!("service {name} does not exist");
+                return Some(waits(self.tally.failure(reason, None)));
+            };
+            if other.waiting && seen.insert(name) {
+                left.extend(&other.spec.depends_on);
+            }
+            if other.waiting || other.is_updating() {
+                continue;
+            }
+            let tally = Tally::of(self.state, other, Aim::Tasks);
+            if dependency.condition == Condition::Healthy && tally.has_completed() {
+                let reason = format!("{dependency}, but it has ended");
+                return Some(waits(tally.failure(reason, tally.newest.first().copied())));
+            }
+            if let Some(cause) = (Case { tally, ..*self }).failure() {
+                return Some(waits(cause));
+            }
+        }
+        None
+    }
+
+    /// Judges a service whose tasks all run or have completed.
+    fn verify(&self, report: &mut Report) {
+        let healthy = self.tally.newest.iter().copied();
+        let running: Vec<&Task> = healthy.filter(|task| task.is_healthy()).collect();
+        let may_be_job = self.may_be_job(&running);
+        let first_run = self.first_run(&running, may_be_job);
+        let watch = |task: &Task| match task.restart.failures {
+            0 => first_run,
+            // The slot has failed before, perhaps later than `monitor`.
+            1..MAX_FAILURES => (self.monitor() * 3).min(STABLE_RUN).max(first_run),
+            _ => STABLE_RUN.max(first_run),
+        };
+        let young = running.iter().map(|task| (task, watch(task)));
+        let young = young.filter(|(task, watch)| self.now.since(task.status.at) < *watch);
+        if let Some(longest) = young.map(|(_, watch)| watch).max() {
+            report.progress.watching = Some(longest);
+            return;
+        }
+        ports::judge(self, &running, report);
+        let is_new = |task: &&Task| task.status.at >= self.goal.since;
+        if report.verdict == Verdict::Converged && may_be_job && running.iter().any(is_new) {
+            report.warnings.push(format!(
+                "service {} still runs, and is not restarted if it ends: if it is a job, give it the mode \
+                 replicated-job, so that commands wait for its end",
+                self.tally.service.spec.name
+            ));
+        }
+    }
+
+    fn monitor(&self) -> Duration {
+        self.tally.service.update_config().monitor()
+    }
+
+    /// How long the first task of a slot is watched.
+    fn first_run(&self, running: &[&Task], may_be_job: bool) -> Duration {
+        let service = self.tally.service;
+        let whole = match may_be_job {
+            true => self.monitor().max(MAYBE_JOB),
+            false => self.monitor(),
+        };
+        let proves = |task: &&Task| {
+            !service.is_outdated(task) && self.goal.since.since(task.status.at) >= whole
+        };
+        match running.iter().any(proves) {
+            true => GLANCE,
+            false => whole.max(GLANCE),
+        }
+    }
+
+    fn may_be_job(&self, running: &[&Task]) -> bool {
+        let spec = &self.tally.service.spec;
+        let is_checked = spec.task.containers.iter();
+        let mut is_checked = is_checked.map(|one| one.check.is_some() || one.health.is_some());
+        spec.task.restart.condition() == RestartCondition::None
+            && spec.ports.is_empty()
+            && !is_checked.any(|checked| checked)
+            && !running.iter().any(|task| task.listens())
+    }
+}

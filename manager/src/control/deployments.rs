@@ -1,0 +1,255 @@
+//! Starts deployments: a client's changes in one or several requests, or a rollback. `core::deployment` has the design.
+
+use std::time::Duration;
+
+use tonic::{Code, Status};
+
+use swarmlet_core::apply::Rejection;
+use swarmlet_core::command::Command;
+use swarmlet_core::deployment::{self, NoRollback};
+use swarmlet_core::model::{
+    Deployment, DeploymentId, FileId, FileSpec, NetworkId, NewDeployment, ServiceId, StackChange,
+    cut, is_of,
+};
+use swarmlet_core::plan::Change;
+use swarmlet_core::random::Random;
+use swarmlet_core::schema;
+use swarmlet_core::state::State;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::planned_change::Change as Request;
+
+use super::{ControlService, MAX_ATTEMPTS, certificates, files, plan, ports, required};
+use crate::{propose, random, status};
+
+/// The maximum length of a user's name in bytes. It is only shown.
+const MAX_USER_BYTES: usize = 100;
+
+impl ControlService {
+    /// Stages a part of a deployment, and starts the deployment with its last part. Returns the warnings.
+    pub(super) async fn put_deployment(
+        &self,
+        request: v1::DeployRequest,
+    ) -> Result<Vec<String>, Status> {
+        let state = self.current().await?;
+        available(&state)?;
+        let id = deployment_id(&request.id)?;
+        let (mut changes, mut warnings) = (Vec::new(), Vec::new());
+        // The client has lost the answer, for example because the leader changed.
+        if state.deployment(&id).is_some() {
+            return Ok(warnings);
+        }
+        for change in request.changes {
+            let change = required(change.change, "change")?;
+            changes.push(self.stack_change(&state, change, &mut warnings).await?);
+        }
+        self.check_services(&state, &id, &request.stack, &changes)?;
+        match request.start {
+            Some(start) => {
+                let new = new_deployment(id, request.stack, request.position, start);
+                self.start(&new, |_, _| Ok((None, changes.clone()))).await?;
+            }
+            None => {
+                let staging = deployment::staging(&id, request.position, changes);
+                let staged = self.commit(staging).await?;
+                staged.map_err(|rejection| status::of_rejection(&rejection))?;
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Starts a deployment that returns to an earlier one.
+    pub(super) async fn roll_stack_back(
+        &self,
+        request: v1::RollbackStackRequest,
+    ) -> Result<(), Status> {
+        let (id, start) = (
+            deployment_id(&request.id)?,
+            required(request.start, "start")?,
+        );
+        let new = new_deployment(id, request.stack, 0, start);
+        self.start(&new, |state, random| {
+            let target = deployment::target(state, &new.stack, request.to).map_err(of_rollback)?;
+            let changes = deployment::rollback(state, target, random);
+            Ok((Some(target.number), changes))
+        })
+        .await
+    }
+
+    /// Starts a deployment with the last changes that `make` returns, and with the deployment that they restore. Tries
+    /// again if another deployment gets its number first.
+    async fn start(
+        &self,
+        new: &NewDeployment,
+        make: impl Fn(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
+    ) -> Result<(), Status> {
+        let mut attempt = 1;
+        loop {
+            let Err(refusal) = self.try_start(new, &make).await else {
+                return Ok(());
+            };
+            let repeats = refusal.code() == Code::Aborted && attempt < MAX_ATTEMPTS;
+            // Without a leader, the client repeats its request, and needs what it has staged.
+            let needs_staged = new.changes > 0 && (repeats || refusal.code() == Code::Unavailable);
+            if !needs_staged && self.raft.state().staged(&new.id).is_some() {
+                let id = new.id.clone();
+                // The refusal matters more, and staged changes also expire.
+                let _ = self.propose(Command::DiscardStaged { id }).await;
+            }
+            if !repeats {
+                return Err(refusal);
+            }
+            attempt += 1;
+        }
+    }
+
+    async fn try_start(
+        &self,
+        new: &NewDeployment,
+        make: &impl Fn(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
+    ) -> Result<(), Status> {
+        let state = self.current().await?;
+        available(&state)?;
+        if state.deployment(&new.id).is_some() {
+            return Ok(());
+        }
+        let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
+        let (restores, changes) = make(&state, &mut random)?;
+        let new = NewDeployment {
+            restores,
+            ..new.clone()
+        };
+        let refused = |rejection| status::of_rejection(&rejection);
+        let commands = deployment::start(&state, new, changes, self.raft.now(), &mut random);
+        self.commit(commands.map_err(refused)?)
+            .await?
+            .map_err(refused)
+    }
+
+    /// Proposes commands in order. The inner result is that of the last one, which depends on all others.
+    async fn commit(&self, commands: Vec<Command>) -> Result<Result<(), Rejection>, Status> {
+        let mut last = Ok(());
+        let decisions = commands.into_iter().map(Into::into).collect();
+        propose::in_order(&self.raft, decisions, |_, result| {
+            last = result.map(drop).map_err(Rejection::clone);
+        })
+        .await
+        .map_err(|error| status::of_proposal(&error))?;
+        Ok(last)
+    }
+
+    /// Reads a change, and checks it by the same rules as a single request.
+    async fn stack_change(
+        &self,
+        state: &State,
+        request: Request,
+        warnings: &mut Vec<String>,
+    ) -> Result<StackChange, Status> {
+        let bits = random::bits().map_err(status::of_randomness)?;
+        if let Request::CreateFile(request) = request {
+            let kind = files::kind(request.kind())?;
+            let spec: FileSpec = required(request.spec, "spec")?.try_into()?;
+            spec.validate(kind)
+                .map_err(|error| status::of_spec(&error))?;
+            let id = FileId::from_random(bits);
+            return Ok(StackChange::PutFile { id, kind, spec });
+        }
+        let id = ServiceId::from_random(bits);
+        let change = plan::one(state, self, request, warnings).await?;
+        Ok(match plan::in_deployment(state, change) {
+            Change::CreateNetwork(spec) => {
+                let id = NetworkId::from_random(bits);
+                StackChange::PutNetwork { id, spec }
+            }
+            Change::RetireFile(id) => StackChange::RetireFile(id),
+            Change::RemoveService(id) => StackChange::RemoveService(id),
+            Change::CreateService(spec) => StackChange::PutService { id, spec },
+            Change::UpdateService { spec, .. } => {
+                warnings.extend(ports::warnings(state, &spec));
+                StackChange::PutService { id, spec }
+            }
+            _ => {
+                let text = "a deployment changes only services, networks, secrets and configs";
+                return Err(Status::invalid_argument(text));
+            }
+        })
+    }
+
+    /// Checks that services belong to the stack, and that their stored certificates fit. The client checks new ones.
+    fn check_services(
+        &self,
+        state: &State,
+        id: &DeploymentId,
+        stack: &str,
+        changes: &[StackChange],
+    ) -> Result<(), Status> {
+        let staged = state.staged(id).into_iter().flat_map(|one| &one.changes);
+        let new_files: Vec<&String> = staged
+            .chain(changes)
+            .filter_map(|change| match change {
+                StackChange::PutFile { spec, .. } => Some(&spec.name),
+                _ => None,
+            })
+            .collect();
+        for change in changes {
+            let StackChange::PutService { spec, .. } = change else {
+                continue;
+            };
+            if !is_of(&spec.labels, stack) {
+                let text = format!("service {} lacks the label of stack {stack}", spec.name);
+                return Err(Status::invalid_argument(text));
+            }
+            let is_new = |name: &String| new_files.contains(&name);
+            let stored = spec
+                .tls()
+                .filter(|tls| !tls.secret.as_ref().is_some_and(is_new));
+            certificates::check_secrets(state, &spec.name, stored, self.raft.now())?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses deployments while a manager would not understand them. Clients then change one service after the other, as
+/// they do with a leader that does not know the request.
+fn available(state: &State) -> Result<(), Status> {
+    match schema::has_deployments(state) {
+        true => Ok(()),
+        false => Err(Status::unimplemented(
+            "deployments need version 0.2 of swarmlet on every manager",
+        )),
+    }
+}
+
+pub(super) fn deployment_id(text: &str) -> Result<DeploymentId, Status> {
+    DeploymentId::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+fn new_deployment(
+    id: DeploymentId,
+    stack: String,
+    staged: u32,
+    start: v1::DeploymentStart,
+) -> NewDeployment {
+    NewDeployment {
+        id,
+        stack,
+        number: 0,
+        user: match start.user.is_empty() {
+            true => "unknown".to_owned(),
+            false => cut(start.user, MAX_USER_BYTES),
+        },
+        changes: staged.min(Deployment::MAX_CHANGES),
+        restores: None,
+        rolls_back: start.rolls_back,
+        patience: Duration::from_nanos(start.patience_ns),
+    }
+}
+
+fn of_rollback(refusal: NoRollback) -> Status {
+    match refusal {
+        NoRollback::Refused(rejection) => status::of_rejection(&rejection),
+        NoRollback::NoHistory(_) | NoRollback::NotFound(..) => {
+            Status::not_found(refusal.to_string())
+        }
+        _ => Status::failed_precondition(refusal.to_string()),
+    }
+}

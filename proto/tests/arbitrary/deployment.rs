@@ -1,0 +1,135 @@
+//! Random deployments, and their commands.
+
+use swarmlet_core::command::Command;
+
+use super::*;
+
+fn deployment_id() -> impl Strategy<Value = DeploymentId> {
+    any::<u128>().prop_map(DeploymentId::from_random)
+}
+
+fn failure() -> impl Strategy<Value = Option<Failure>> {
+    let parts = (text(), text(), option::of(task_id()));
+    option::of(parts.prop_map(|(service, reason, task)| Failure {
+        service,
+        reason,
+        task,
+    }))
+}
+
+fn change() -> BoxedStrategy<StackChange> {
+    prop_oneof![
+        network().prop_map(|Network { id, spec, .. }| StackChange::PutNetwork { id, spec }),
+        file().prop_map(|StoredFile { id, kind, spec, .. }| StackChange::PutFile {
+            id,
+            kind,
+            spec
+        }),
+        file_id().prop_map(StackChange::RestoreFile),
+        file_id().prop_map(StackChange::RetireFile),
+        (service_id(), service_spec().boxed()).prop_map(|(id, spec)| StackChange::PutService {
+            id,
+            spec: Box::new(spec)
+        }),
+        service_id().prop_map(StackChange::RemoveService),
+    ]
+    .boxed()
+}
+
+fn new_deployment() -> impl Strategy<Value = NewDeployment> {
+    let numbers = any::<(u32, u32, Option<u32>, bool)>();
+    (deployment_id(), text(), text(), numbers, duration()).prop_map(
+        |(id, stack, user, (number, changes, restores, rolls_back), patience)| NewDeployment {
+            id,
+            stack,
+            number,
+            user,
+            changes,
+            restores,
+            rolls_back,
+            patience,
+        },
+    )
+}
+
+pub(crate) fn deployment() -> impl Strategy<Value = Deployment> {
+    use DeploymentState::{Failed, RolledBack, Running, Succeeded};
+    let action = one_of(&[
+        AppliedAction::Created,
+        AppliedAction::Updated,
+        AppliedAction::Removed,
+    ]);
+    let applied =
+        (text(), text(), action).prop_map(|(kind, name, action)| Applied { kind, name, action });
+    let result = (
+        option::of(timestamp()),
+        one_of(&[Running, Succeeded, Failed, RolledBack]),
+        failure(),
+    );
+    let lists = (
+        vec(service_spec().boxed(), 0..2),
+        vec(file_id(), 0..3),
+        vec(applied, 0..3),
+        vec(text(), 0..3),
+    );
+    (new_deployment(), timestamp(), result, lists).prop_map(
+        |(new, started_at, (ended_at, state, failure), (services, files, applied, completed))| {
+            Deployment {
+                id: new.id,
+                stack: new.stack,
+                number: new.number,
+                user: new.user,
+                started_at,
+                ended_at,
+                state,
+                failure,
+                restores: new.restores,
+                rolls_back: new.rolls_back,
+                patience: new.patience,
+                services,
+                files,
+                applied,
+                completed,
+            }
+        },
+    )
+}
+
+pub(crate) fn staged() -> impl Strategy<Value = Staged> {
+    (deployment_id(), timestamp(), vec(change(), 0..3)).prop_map(|(id, at, changes)| Staged {
+        id,
+        at,
+        changes,
+    })
+}
+
+pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
+    vec![
+        (deployment_id(), any::<u32>(), change())
+            .prop_map(|(id, position, change)| Command::StageChange {
+                id,
+                position,
+                change: Box::new(change),
+            })
+            .boxed(),
+        deployment_id()
+            .prop_map(|id| Command::DiscardStaged { id })
+            .boxed(),
+        new_deployment()
+            .prop_map(|new| Command::StartDeployment(Box::new(new)))
+            .boxed(),
+        (deployment_id(), failure(), any::<bool>(), vec(text(), 0..3))
+            .prop_map(|(id, failure, rolls_back, completed)| {
+                Command::EndDeployment(Box::new(DeploymentEnd {
+                    id,
+                    failure,
+                    rolls_back,
+                    completed,
+                }))
+            })
+            .boxed(),
+        text()
+            .prop_map(|stack| Command::ForgetStack { stack })
+            .boxed(),
+    ]
+}
