@@ -159,6 +159,16 @@ pub(crate) fn restart(service: &Item<'_>, deploy: Option<&Item<'_>>) -> RestartP
     }
 }
 
+/// The key from which the restart condition comes; `None` if the condition is a default.
+pub(crate) fn restart_key<'a>(service: &Item<'a>, deploy: Option<&Item<'a>>) -> Option<Item<'a>> {
+    let given = |field: &Item<'_>| !field.is_null();
+    let policy = deploy.and_then(|deploy| deploy.entry("restart_policy"));
+    match policy.filter(given) {
+        Some(policy) => policy.entry("condition").filter(given),
+        None => service.entry("restart").filter(given),
+    }
+}
+
 /// `restart: always` and `restart: on-failure:3`.
 fn short_restart(text: &str) -> Result<RestartPolicy, String> {
     let (condition, attempts) = match text.split_once(':') {

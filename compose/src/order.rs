@@ -1,8 +1,8 @@
 //! The order in which services start: `depends_on`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use swarmlet_core::model::{Condition, Dependency};
+use swarmlet_core::model::{Condition, Dependency, RestartCondition};
 
 use crate::item::Item;
 use crate::project::{Project, Service};
@@ -62,6 +62,31 @@ fn condition(text: &str) -> Result<Condition, String> {
         _ => Err(format!(
             "invalid condition {text:?}: expected service_started, service_healthy or service_completed_successfully"
         )),
+    }
+}
+
+/// Keeps services whose completion others wait for from starting again once they have completed. A restart condition
+/// in the file stays as it is.
+pub(crate) fn run_once(services: &mut [Service], project: &Project<'_>) {
+    let awaited: BTreeSet<String> = services
+        .iter()
+        .flat_map(|service| &service.spec.depends_on)
+        .filter(|dependency| dependency.condition == Condition::Completed)
+        .map(|dependency| dependency.service.clone())
+        .collect();
+    for service in services {
+        let repeats = service.spec.task.restart.condition() == RestartCondition::Any;
+        if !repeats || !awaited.contains(&service.spec.name) {
+            continue;
+        }
+        match &service.restart_key {
+            None => service.spec.task.restart.condition = Some(RestartCondition::OnFailure),
+            Some((at, key)) => project.log.warn(
+                at,
+                key,
+                "another service waits for the completion of this one, which starts again after each run: write on-failure to run it once",
+            ),
+        }
     }
 }
 

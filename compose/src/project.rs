@@ -51,6 +51,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// The first entry of `depends_on`: its place in the file, and its key.
     pub(crate) first_dependency: Option<(Position, String)>,
+    /// The key that sets its restart condition, with its place in the file.
+    pub(crate) restart_key: Option<(Position, String)>,
 }
 
 /// What the parts of a file share while they are translated.
@@ -231,6 +233,7 @@ fn translate(document: &Item<'_>, project: &mut Project<'_>, profiles: &BTreeSet
         service::add_name(&mut services, &project.full_name(service), name);
     }
     order::check_cycles(&services, project);
+    order::run_once(&mut services, project);
     let definitions = &project.definitions;
     let stored = |section, kind| {
         definitions

@@ -294,6 +294,8 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     let service = Service {
         spec,
         first_dependency,
+        restart_key: deploy::restart_key(item, section.as_ref())
+            .map(|key| (key.at.clone(), key.path.clone())),
     };
     (service, names)
 }
