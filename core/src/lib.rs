@@ -32,7 +32,8 @@
 //!
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
-//! - [`restart_policy`] decides whether an ended task gets a successor.
+//! - [`restart_policy`] decides whether an ended task gets a successor, and [`rerun`] whether a service that
+//!   was given up runs again.
 //! - [`decision`] connects a decider's command with the reason for it.
 //! - [`recovery`] defines the state of a cluster that lost most of its managers.
 //! - [`events`] tells people what happened, and why; [`leader`] records who leads.
@@ -77,6 +78,7 @@ pub mod random;
 pub mod rebalance;
 pub mod recovery;
 pub mod rejoin;
+pub mod rerun;
 pub mod restart_policy;
 mod rules;
 pub mod scheduler;
