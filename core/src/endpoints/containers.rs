@@ -7,6 +7,7 @@ use crate::model::{
     Cidr, LbPolicy, Network, NetworkId, NodeId, NodeState, Service, ServiceId, Task, TaskId,
     TaskState,
 };
+use crate::orchestrator::removal;
 use crate::state::State;
 
 /// Where another node accepts connections to its containers.
@@ -116,7 +117,8 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
         .filter_map(|task| member(network, task, progress(state, task, serving)))
         .collect();
     let mut attachments = service.spec.task.attachments();
-    let attachment = attachments.find(|(name, _)| *name == network.spec.name && !service.removing);
+    let attachment = attachments
+        .find(|(name, _)| *name == network.spec.name && removal::has_aliases(state, service));
     // Tasks of an earlier specification may still be in a network that the service has left.
     if attachment.is_none() && tasks.is_empty() {
         return None;

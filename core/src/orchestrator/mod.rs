@@ -27,6 +27,7 @@ mod job;
 mod ports;
 mod reap;
 mod reconcile_slot;
+pub(crate) mod removal;
 mod replicated;
 pub(crate) mod restart;
 pub(crate) mod slot;

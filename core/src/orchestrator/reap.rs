@@ -3,14 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::Pass;
 use super::slot::Slot;
+use super::{Pass, removal};
 use crate::command::Command;
 use crate::model::{ClusterSpec, NodeId, Service, Task};
 use crate::scheduler::{self, FAULTY};
 
 /// Stops and deletes the tasks of a service that is being removed, and finally the service.
 pub(super) fn service(pass: &mut Pass<'_>, service: &Service) {
+    // A needed service stays even without tasks: it may connect a dependant with a service further down.
+    if removal::is_needed(pass.state, service) {
+        return;
+    }
     let mut empty = true;
     for task in pass.state.tasks_of(&service.id) {
         empty = false;
