@@ -3,6 +3,7 @@
 //! Tests check the invariants after each `apply`. Managers in debug builds may do so, too. A violation is always a
 //! bug in this crate, never a user's mistake.
 
+mod allowance;
 mod converged;
 mod files;
 mod state;

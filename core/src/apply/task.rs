@@ -21,9 +21,11 @@ pub(super) fn create(state: &mut State, change: Change, new: &NewTask) -> Outcom
         .service(&new.service)
         .filter(|service| !service.removing)
         .ok_or_else(|| Rejection::ServiceNotFound(new.service.clone()))?;
-    // The decision was based on a specification that has been replaced since.
+    let mut model = None;
     if new.spec_version != service.spec_version {
-        return Err(Rejection::OutOfSequence);
+        // Without a model, the decision was based on a specification that has been replaced since.
+        let found = slot::model(state, service, new.spec_version);
+        model = Some(found.ok_or(Rejection::OutOfSequence)?);
     }
     let malformed = |what| Err(Rejection::MalformedTask(new.id.clone(), what));
     if new.slot == 0 {
@@ -41,7 +43,10 @@ pub(super) fn create(state: &mut State, change: Change, new: &NewTask) -> Outcom
     if !slot::is_open(state, service, new) {
         return Err(Rejection::SlotTaken(new.service.clone(), new.slot));
     }
-    let task = made(service, new, change);
+    let mut task = made(service, new, change);
+    if let Some(model) = model {
+        copy_version(&mut task, model);
+    }
     state.put_task(Arc::new(task));
     Ok(vec![Changed::Task(new.id.clone())])
 }
@@ -75,6 +80,19 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         moving: false,
         draining: None,
     }
+}
+
+/// Gives a new task the earlier version of another one. It keeps its registry credentials, which are newer.
+fn copy_version(task: &mut Task, model: &Task) {
+    let mut spec = model.spec.clone();
+    spec.renew_credentials(&task.spec);
+    // Equal specifications share their memory.
+    task.spec = match spec == model.spec {
+        true => model.spec.clone(),
+        false => spec,
+    };
+    task.ports.clone_from(&model.ports);
+    task.spec_version = model.spec_version;
 }
 
 pub(super) fn assign(

@@ -10,7 +10,7 @@ use crate::changed::Changed;
 use crate::model::{
     Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, UpdateState, UpdateStatus, Version,
 };
-use crate::rules::format_1;
+use crate::rules::{self, format_1};
 use crate::state::State;
 
 /// Gives a service another specification.
@@ -81,6 +81,8 @@ fn change_spec(
     // A changed job starts another run. A run that failed is not an update that could be continued.
     let begun = begun.filter(|_| !service.spec.mode.is_job());
     let goes_on = resumed.is_some();
+    // The cause of the pause may be a migration that runs again now.
+    let waits_again = begun == Some(UpdateState::Updating) && rules::is_in_force(state, 2);
     // If the version stays the same, there is nothing to roll back to.
     let completed = !alike && is_deployed(state, service);
     let completed = completed.then(|| Box::new(service.spec.clone()));
@@ -93,9 +95,11 @@ fn change_spec(
     service.spec = spec;
     service.version = change.index;
     service.updated_at = change.at;
+    if remade || waits_again {
+        service.waiting = !service.spec.depends_on.is_empty();
+    }
     if remade {
         service.spec_version = change.index;
-        service.waiting = !service.spec.depends_on.is_empty();
         rebalance::stop(state, change, id)?;
     }
     state.set_addresses(id, addresses);

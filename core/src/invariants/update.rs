@@ -1,6 +1,6 @@
 //! Rules about the tasks of a service during an update.
 
-use super::{Violation, ensure};
+use super::{Violation, allowance, ensure};
 use crate::model::{Bounds, NodeState, Service, Task, TaskState, UpdateOrder};
 use crate::orchestrator::takes_part;
 use crate::scheduler::{is_displaced, wanted};
@@ -18,6 +18,7 @@ pub(super) fn steps(before: &State, after: &State) -> Result<(), Violation> {
         let tasks = wanted(before, new);
         let bounds = new.update_config().bounds(new.spec.mode, tasks);
         started(before, after, (new, bounds))?;
+        allowance::step(before, after, new)?;
         if let Some(bounds) = bounds {
             stopped(before, after, (new, bounds))?;
         }

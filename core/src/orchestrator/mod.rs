@@ -21,7 +21,10 @@
 //! - Jobs fill a limited number of slots at a time (`job.rs`).
 //!
 //! `updater.rs` returns the slots that a rolling update may change now, and the state of the update.
+//! `fallback.rs` chooses the version of new tasks while an update stands still, and `removal.rs` the order in which
+//! removed services stop.
 
+mod fallback;
 mod global;
 mod job;
 mod ports;

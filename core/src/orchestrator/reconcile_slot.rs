@@ -37,7 +37,8 @@ pub(super) fn reconcile(
         reap::history(pass, service, slot);
     }
     for (number, home) in plan.missing {
-        pass.create(service, restart::Plan::fresh(), number, home.as_ref());
+        let first = restart::Plan::fresh().with_version(plan.rollout.fallback);
+        pass.create(service, first, number, home.as_ref());
     }
     if let Phase::Ends(command) = plan.rollout.phase {
         pass.decisions.push(command.into());
@@ -80,7 +81,7 @@ fn reconcile_slot(
         (None, Some(stays)) => settle(pass, slot, stays, rollout),
         (None, None) => renew(pass, service, number, slot, rollout),
         (Some(old), None) => replace(pass, service, number, (slot, old), rollout),
-        (Some(old), Some(new)) => swap(pass, number, slot, (old, new), rollout),
+        (Some(old), Some(new)) => swap(pass, service, number, slot, (old, new), rollout),
     }
 }
 
@@ -118,8 +119,7 @@ fn replace(
     (slot, old): (&Slot<'_>, &Task),
     rollout: &Rollout,
 ) {
-    if !slot.displaced.is_empty() && old.status.state != TaskState::Running {
-        // This task is a replacement that does not run yet, and it is stopped before it takes over.
+    if slot.is_overtaken(service, old) {
         return;
     }
     if !rollout.replace.contains(&number) {
@@ -157,6 +157,7 @@ fn replace(
 /// The slot has one task of each version.
 fn swap(
     pass: &mut Pass<'_>,
+    service: &Service,
     number: u32,
     slot: &Slot<'_>,
     (old, new): (&Task, &Task),
@@ -165,6 +166,9 @@ fn swap(
     for task in &slot.finished {
         pass.retire(task);
     }
+    let is_doubtful =
+        service.is_held() && old.is_healthy() && !slot::is_steady(service, new, pass.now);
+    let takes_over = new.status.state == TaskState::Running && !is_doubtful;
     match rollout.phase {
         Phase::Active => {
             if rollout.stop.contains(&number) {
@@ -176,7 +180,7 @@ fn swap(
         }
         Phase::Ends(_) => {}
         // The update is paused: the task that serves stays, and the other one is removed.
-        Phase::Idle if new.status.state == TaskState::Running => pass.stop(old, OUTDATED),
+        Phase::Idle if takes_over => pass.stop(old, OUTDATED),
         Phase::Idle => pass.stop(new, "the update is paused"),
     }
 }
@@ -188,10 +192,17 @@ fn renew(pass: &mut Pass<'_>, service: &Service, number: u32, slot: &Slot<'_>, r
         return;
     }
     let has_writer = rollout.has_one_writer && slot.has_writer(pass.state);
+    // A slot that the update has reached keeps trying the new version.
+    let fallback = |before: &Task| rollout.fallback.filter(|_| service.is_outdated(before));
     let Some(last) = slot::last(&slot.finished) else {
         if let Some(task) = slot.displaced.first() {
             let plan = restart::Plan::replace(task, pass).behind(has_writer);
-            pass.create(service, plan, number, slot.home);
+            pass.create(
+                service,
+                plan.with_version(fallback(task)),
+                number,
+                slot.home,
+            );
         }
         return;
     };
@@ -199,12 +210,13 @@ fn renew(pass: &mut Pass<'_>, service: &Service, number: u32, slot: &Slot<'_>, r
         pass.retire(task);
     }
     let policy = &service.spec.task.restart;
-    let plan = if service.is_past(last) {
+    let version = fallback(last);
+    let plan = if service.is_past(last) && version.is_none() {
         // Failures of the old version are no reason to delay the new one.
         let wanted = !is_over(last, policy) || rollout.replace.contains(&number);
         wanted.then(|| restart::Plan::update(last))
     } else {
-        restart::Plan::after(last, policy, pass)
+        restart::Plan::after(last, policy, pass).map(|plan| plan.with_version(version))
     };
     if let Some(plan) = plan {
         let is_other = |task: &&Task| task.spec_version != service.spec_version;

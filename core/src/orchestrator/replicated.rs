@@ -17,7 +17,8 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service, replicas: u32) {
     let free = (1..).filter(|number| !slots.get(number).is_some_and(Slot::is_occupied));
     let surplus = surplus::slots(
         pass.state,
-        &service.spec.task.placement,
+        pass.now,
+        service,
         &slots,
         occupied.len().saturating_sub(wanted),
     );

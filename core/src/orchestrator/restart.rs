@@ -11,7 +11,7 @@ use super::Pass;
 use crate::command::NewTask;
 use crate::decision::{self, Effect};
 use crate::model::{
-    NodeId, RestartHistory, RestartPolicy, Service, Task, TaskId, TaskState, Timestamp,
+    NodeId, RestartHistory, RestartPolicy, Service, Task, TaskId, TaskState, Timestamp, Version,
 };
 use crate::random::Random;
 use crate::restart_policy::attempts_before;
@@ -34,6 +34,8 @@ pub(super) struct Plan {
     history: RestartHistory,
     message: String,
     waits: bool,
+    /// An earlier version that the task gets instead of the current one.
+    version: Option<Version>,
     /// Why the task is created, for logs.
     pub(super) effect: Effect,
     pub(super) cause: String,
@@ -46,6 +48,7 @@ impl Plan {
             history: RestartHistory::default(),
             message: "created".to_owned(),
             waits: false,
+            version: None,
             effect: Effect::Created,
             cause: "the service has fewer tasks than desired".to_owned(),
         }
@@ -66,6 +69,12 @@ impl Plan {
     /// The same plan, but if another task has to stop first, the new one is only prepared.
     pub(super) fn behind(mut self, another: bool) -> Self {
         self.waits |= another;
+        self
+    }
+
+    /// The same plan, but with an earlier version if one is given.
+    pub(super) fn with_version(mut self, version: Option<Version>) -> Self {
+        self.version = version;
         self
     }
 
@@ -93,6 +102,7 @@ impl Plan {
                 "created to replace a task that must leave its node".to_owned()
             },
             waits: false,
+            version: None,
         }
     }
 
@@ -106,6 +116,7 @@ impl Plan {
         Some(Self {
             history,
             waits: false,
+            version: None,
             effect: Effect::Created,
             cause: format!("{}; {failures} failures in a row", ended(last)),
             message: if pause.is_zero() {
@@ -175,7 +186,7 @@ pub(super) fn task(
     NewTask {
         id: TaskId::from_random(random.next_u128()),
         service: service.id.clone(),
-        spec_version: service.spec_version,
+        spec_version: plan.version.unwrap_or(service.spec_version),
         slot,
         home,
         replaces: members,

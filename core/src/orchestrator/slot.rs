@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::task_list::TaskList;
-use crate::model::{NodeId, NodeState, Service, ServiceId, Task, TaskState};
+use crate::model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Timestamp};
 use crate::scheduler::{is_displaced, is_evicted};
 use crate::state::State;
 
@@ -92,18 +92,34 @@ impl<'a> Slot<'a> {
         let (old, new) = self.by_version(service);
         match (best(&old), best(&new)) {
             (Some(_), Some(_)) => TaskList::default(),
-            // The settled task was to replace a displaced one, but does not run yet. The next replacement will
-            // have the new version.
-            (Some(old), None)
-                if !self.displaced.is_empty() && old.status.state != TaskState::Running =>
-            {
-                std::iter::once(old).collect()
-            }
+            (Some(old), None) if self.is_overtaken(service, old) => std::iter::once(old).collect(),
             (Some(stays), None) | (None, Some(stays)) => self.succeeded_by(state, service, stays),
             // The replacement was displaced as well. One of the two tasks is given up, and the next pass creates
             // another replacement.
             (None, None) => others(&self.displaced, best(&self.displaced)).collect(),
         }
+    }
+
+    /// Whether an outdated task was to replace a displaced one, but does not run yet. It is stopped, and the next
+    /// replacement has the new version.
+    pub(crate) fn is_overtaken(&self, service: &Service, old: &Task) -> bool {
+        !self.displaced.is_empty() && old.status.state != TaskState::Running && !service.is_held()
+    }
+
+    /// Whether a task follows a failure in the slot. An update resets the count of failures, so the previous task is
+    /// asked as well.
+    pub(crate) fn is_retry(&self, task: &Task) -> bool {
+        let former = self.leaving.iter().chain(&self.past).copied();
+        let others = self.members().chain(former);
+        let before =
+            others.filter(|other| other.id != task.id && other.created_at <= task.created_at);
+        let failed = |previous: &Task| match previous.status.state {
+            TaskState::Failed | TaskState::Rejected => true,
+            TaskState::Running => false,
+            _ => previous.restart.failures > 0,
+        };
+        let previous = before.max_by_key(|other| (other.created_at, &other.id));
+        task.restart.failures > 0 || previous.is_some_and(failed)
     }
 
     /// The members that a settled task makes unnecessary: other settled tasks, such as a replacement whose
@@ -129,6 +145,19 @@ impl<'a> Slot<'a> {
                 && node.is_some_and(|node| node.status.state == NodeState::Ready)
         })
     }
+}
+
+/// Whether a task is healthy, and has run for the monitor time of its service.
+pub(crate) fn is_steady(service: &Service, task: &Task, now: Timestamp) -> bool {
+    task.is_healthy() && task.status.at.after(service.update_config().monitor()) <= now
+}
+
+/// Whether a task is outdated, and belongs to the last specification whose deployment completed.
+pub(crate) fn was_deployed(service: &Service, task: &Task) -> bool {
+    service.is_outdated(task)
+        && service.previous_spec.as_ref().is_some_and(|previous| {
+            previous.makes(&task.spec.with_sources_of(&previous.task), &task.ports)
+        })
 }
 
 /// Whether no node can currently run the task.

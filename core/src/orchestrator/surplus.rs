@@ -1,6 +1,7 @@
 //! Chooses the slots to remove when a service is scaled down.
 //!
-//! Slots that do not serve are removed first. The others are removed one by one, from the fullest group of each
+//! Slots that do not serve are removed first, then those that may only run between two failures of an update. The
+//! others are removed one by one, from the fullest group of each
 //! placement preference, and within the group from the node with the most tasks of the service. Among equals, the
 //! highest number is removed. An even distribution therefore stays even. A service with the strategy `binpack`
 //! instead removes tasks from the node that has the fewest.
@@ -8,15 +9,16 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::slot::Slot;
-use crate::model::{Placement, Strategy};
+use super::slot::{self, Slot};
+use crate::model::{Service, Strategy, Task, Timestamp};
 use crate::scheduler;
 use crate::state::State;
 
 /// Chooses `count` of the occupied slots.
 pub(super) fn slots(
     state: &State,
-    placement: &Placement,
+    now: Timestamp,
+    service: &Service,
     slots: &BTreeMap<u32, Slot<'_>>,
     count: usize,
 ) -> BTreeSet<u32> {
@@ -24,10 +26,18 @@ pub(super) fn slots(
     if count == 0 {
         return gone;
     }
+    let placement = &service.spec.task.placement;
+    let is_doubtful = |task: &Task| {
+        let may_fail = service.is_held() || (service.is_updating() && task.restart.failures > 0);
+        may_fail && !slot::is_steady(service, task, now)
+    };
+    let mut doubtful = Vec::new();
     let mut root = Group::default();
     for (&number, slot) in slots.iter().filter(|(_, slot)| slot.is_occupied()) {
-        let node = slot.serving(state).and_then(|task| task.node.as_ref());
+        let task = slot.serving(state);
+        let node = task.and_then(|task| task.node.as_ref());
         match node.and_then(|id| state.node(id)) {
+            Some(_) if task.is_some_and(is_doubtful) => doubtful.push(number),
             Some(node) => {
                 let mut path = scheduler::path(placement, node);
                 path.push(node.id.as_str().into());
@@ -42,6 +52,8 @@ pub(super) fn slots(
         // The slots with the lowest numbers stay longest.
         gone.pop_first();
     }
+    let missing = count - gone.len();
+    gone.extend(doubtful.into_iter().rev().take(missing));
     root.arrange(placement.strategy());
     while gone.len() < count {
         let Some(number) = root.take(placement.strategy()) else {

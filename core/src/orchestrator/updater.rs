@@ -20,19 +20,25 @@
 //! A new task counts as ready once it listens on the ports of the other tasks: many services have no health check, and
 //! their programs need seconds to start.
 //!
+//! Seats limit the pace. `guard.rs` limits the damage: it keeps healthy slots as they are until the new version has
+//! proved itself, and while other slots fail.
+//!
 //! The updater stores nothing. It derives seats, waits and deadlines from the tasks, and `apply` counts the
 //! failures in the service. A new leader therefore continues where the last one stopped.
+
+mod guard;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::ports;
+use self::guard::Guard;
 use super::slot::{self, Slot};
+use super::{fallback, ports};
 use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
     Bounds, FailureAction, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
-    UpdateOrder, UpdateState, UpdateStatus,
+    UpdateOrder, UpdateState, UpdateStatus, Version,
 };
 use crate::restart_policy::is_over;
 use crate::scheduler;
@@ -47,6 +53,8 @@ pub(crate) struct Rollout {
     pub(crate) waits: bool,
     /// Whether the same applies to a task that replaces an equal one on another node.
     pub(crate) has_one_writer: bool,
+    /// The version for new tasks in slots that the update has not reached, if not the current one.
+    pub(crate) fallback: Option<Version>,
     /// Slots that get a new task.
     pub(crate) replace: BTreeSet<u32>,
     /// Slots whose new task may start while the old one still runs.
@@ -81,6 +89,7 @@ pub(crate) fn rollout(
         phase: Phase::Idle,
         waits: bounds.is_some() || config.order() == UpdateOrder::StopFirst,
         has_one_writer: service.has_one_writer(),
+        fallback: fallback::version(state, service, now),
         replace: BTreeSet::new(),
         promote: BTreeSet::new(),
         stop: BTreeSet::new(),
@@ -89,7 +98,7 @@ pub(crate) fn rollout(
     if service.waiting || (status.is_none() && !is_behind(service, slots)) {
         return rollout;
     }
-    let update = Update {
+    let mut update = Update {
         state,
         now,
         service,
@@ -100,12 +109,17 @@ pub(crate) fn rollout(
             .collect(),
         wanted,
         ports: ports::expected(state, service, now),
+        guard: Guard::default(),
     };
     if let Some(command) = status.and_then(|status| update.verdict(status)) {
         rollout.phase = Phase::Ends(command);
         return rollout;
     }
     rollout.phase = Phase::Active;
+    // A node that catches up gets a version whose update has completed.
+    if status.is_some() && config.failure_action() != FailureAction::Continue {
+        update.assess();
+    }
     let mut seats = update.free_seats(bounds);
     match bounds {
         Some(bounds) => update.within(bounds, &mut rollout),
@@ -139,7 +153,9 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
         let ports = ports::expected(state, service, Timestamp(0));
         let running = state
             .tasks_of(&service.id)
-            .filter(|task| is_new(service, task) && task.status.state == TaskState::Running)
+            // The guard also waits for old tasks.
+            .filter(|task| service.is_updating() || is_new(service, task))
+            .filter(|task| task.status.state == TaskState::Running)
             .flat_map(move |task| {
                 let times = waits.map(|wait| task.status.at.after(wait));
                 times.into_iter().chain(ports::deadline(task, &ports))
@@ -158,6 +174,7 @@ struct Update<'a> {
     wanted: usize,
     /// The ports that a new task must open.
     ports: ports::Ports,
+    guard: Guard,
 }
 
 /// A slot that changes from one version to the next.
@@ -223,10 +240,13 @@ impl Update<'_> {
         let in_flight = self
             .slots
             .iter()
+            // Slots that cannot go on must leave their seats to those that the guard waits for.
+            .filter(|change| !self.is_stranded(change) && self.may_touch(change))
             .filter(|change| {
                 let opens = |new: &Task| is_new(self.service, new) && !self.is_open(new);
                 change.is_in_flight(self.service, self.now, self.config.delay())
                     || change.new.is_some_and(opens)
+                    || self.is_on_trial(change)
             })
             .count();
         // This pass also fills the empty slots.
@@ -237,21 +257,23 @@ impl Update<'_> {
     /// Slots that still have to be changed, starting with those that do not serve.
     fn candidates(&self) -> impl Iterator<Item = u32> {
         let policy = &self.service.spec.task.restart;
-        let mut slots: Vec<([bool; 2], u32)> = self
+        let mut slots: Vec<([bool; 4], u32)> = self
             .slots
             .iter()
-            .filter(|change| change.new.is_none() && !change.failed)
+            .filter(|change| change.new.is_none() && !change.failed && self.may_touch(change))
             .filter_map(|change| {
                 let ended = || {
                     let mut finished = change.slot.finished.iter();
                     change.slot.displaced.is_empty() && finished.any(|task| is_over(task, policy))
                 };
                 match change.old {
-                    Some(old) => Some((
-                        [old.status.state == TaskState::Running, old.listens()],
-                        change.number,
-                    )),
-                    None => ended().then_some(([false; 2], change.number)),
+                    Some(old) => {
+                        let is_trusted = self.is_trusted(change.slot, old);
+                        let is_calm = is_trusted || old.restart.failures == 0;
+                        let worth = [old.is_healthy(), is_trusted, is_calm, old.listens()];
+                        Some((worth, change.number))
+                    }
+                    None => ended().then_some(([false; 4], change.number)),
                 }
             })
             .collect();
@@ -267,19 +289,22 @@ impl Update<'_> {
             let Some((old, new)) = change.pair() else {
                 continue;
             };
+            let may_stop = self.may_stop(change, (old, new));
             if self.serves(new) {
-                rollout.stop.insert(change.number);
+                if may_stop && !self.is_on_trial(change) {
+                    rollout.stop.insert(change.number);
+                }
             } else if start_first {
                 // Only one slot at a time is replaced this way, because the next new task may fit on the node that
                 // becomes free.
                 let waits = is_between && new.home.is_none();
-                if !waits && self.excludes(old, new) {
+                if may_stop && !waits && self.excludes(old, new) {
                     rollout.stop.insert(change.number);
                     is_between = true;
                 } else if self.may_start(new) {
                     rollout.promote.insert(change.number);
                 }
-            } else if self.is_prepared(new) || self.is_blocked(new, old) {
+            } else if may_stop && (self.is_prepared(new) || self.is_blocked(new, old)) {
                 // A task that failed before has lost its seat and now needs another one.
                 if new.restart.failures > 0 {
                     if *seats == 0 {
@@ -296,14 +321,17 @@ impl Update<'_> {
     fn within(&self, bounds: Bounds, rollout: &mut Rollout) {
         // This pass also fills empty slots, and slots that lost their task.
         let mut total = self.wanted.saturating_sub(self.slots.len()) as u64;
-        let mut healthy = 0u64;
+        // A task that runs between two failures is healthy, but must not be the reason to stop a trusted one.
+        let (mut healthy, mut trusted) = (0u64, 0u64);
         for change in &self.slots {
             let slot = change.slot;
             let outgoing = slot.outgoing(self.state, self.service);
             // Tasks that this pass stops for another reason do not count.
             let stays = |task: &&Task| outgoing.iter().all(|other| other.id != task.id);
-            let remaining = slot.members().filter(stays);
-            healthy += remaining.filter(|task| self.is_healthy(task)).count() as u64;
+            for task in slot.members().filter(stays) {
+                healthy += u64::from(self.is_healthy(task));
+                trusted += u64::from(self.is_healthy(task) && self.is_trusted(slot, task));
+            }
             // A prepared task has not been started. It still counts once its old task is told to stop, because its
             // place is taken.
             let started = |task: &&Task| task.desired >= TaskState::Running || change.old.is_none();
@@ -320,19 +348,25 @@ impl Update<'_> {
                 continue;
             };
             let cost = u64::from(self.is_healthy(old));
-            let may_stop = cost == 0 || healthy > bounds.min;
+            let loss = cost.min(u64::from(self.is_trusted(change.slot, old)));
+            let may_stop = (cost == 0 || healthy > bounds.min)
+                && (loss == 0 || trusted > bounds.min)
+                && self.may_stop(change, (old, new));
+            let takes_over = self.serves(new) && !self.is_on_trial(change);
             let ready = self.is_prepared(new) || self.serves(new);
             let blocked = self.is_blocked(new, old);
             let staged = new.desired < TaskState::Running;
-            if (self.serves(new) || blocked) && may_stop {
+            if (takes_over || blocked) && may_stop {
                 rollout.stop.insert(change.number);
                 healthy -= cost;
+                trusted -= loss;
             } else if !blocked && self.may_start(new) && total < bounds.max {
                 rollout.promote.insert(change.number);
                 total += 1;
             } else if staged && ready && may_stop {
                 rollout.stop.insert(change.number);
                 healthy -= cost;
+                trusted -= loss;
             }
         }
     }
@@ -383,7 +417,9 @@ impl Update<'_> {
     fn is_between(&self) -> bool {
         self.slots.iter().any(|change| {
             let comes = |new: &Task| new.node.is_some() || change.old.is_none();
-            let new = change.new.filter(|new| !self.serves(new));
+            let new = change
+                .new
+                .filter(|new| !self.serves(new) && !self.is_stranded(change));
             !change.slot.leaving.is_empty() || new.is_some_and(comes)
         })
     }

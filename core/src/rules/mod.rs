@@ -27,3 +27,11 @@ mod version;
 pub(crate) mod volume;
 
 pub(crate) use run::{STABLE_RUN, was_stable};
+
+use crate::state::State;
+
+/// Whether every manager applies the rules that came with this schema.
+pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
+    let cluster = state.cluster();
+    cluster.is_some_and(|cluster| cluster.schema >= schema)
+}

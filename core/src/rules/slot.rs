@@ -1,8 +1,8 @@
 //! Checks whether a slot accepts another task.
 
-use super::format_1;
+use super::{format_1, is_in_force};
 use crate::command::NewTask;
-use crate::model::{Service, Task, TaskState};
+use crate::model::{Service, Task, TaskState, Version};
 use crate::state::State;
 
 /// Whether a task may be added to its slot. The slot must have no live member except those that the proposer saw
@@ -23,6 +23,25 @@ pub(crate) fn is_open(state: &State, service: &Service, task: &NewTask) -> bool 
         (Some(member), None) => task.replaces.contains(&member.id),
         (Some(_), Some(_)) => false,
     }
+}
+
+/// Whether a new task may have an earlier version than its service.
+pub(crate) fn accepts_earlier(state: &State, service: &Service) -> bool {
+    service.is_held() && !service.spec.mode.is_job() && is_in_force(state, 2)
+}
+
+/// The task from which a new task of an earlier version takes its specification.
+pub(crate) fn model<'a>(state: &'a State, service: &Service, version: Version) -> Option<&'a Task> {
+    if !accepts_earlier(state, service) {
+        return None;
+    }
+    let mut tasks = state.tasks_of(&service.id);
+    tasks.find(|task| task.spec_version == version && is_model(task))
+}
+
+/// Whether a task can be copied. The secrets and configs of other tasks may have been removed.
+pub(crate) fn is_model(task: &Task) -> bool {
+    task.is_member() && task.needs_files()
 }
 
 /// Whether a task has completed the current run of its job.

@@ -37,6 +37,12 @@ impl Service {
         ended.spec_version != self.spec_version
             && (ended.status.state != TaskState::Complete || self.is_outdated(ended))
     }
+
+    /// Whether its specification must not spread to more slots: the update is paused, or waits for other services.
+    pub(crate) fn is_held(&self) -> bool {
+        let status = self.update_status.as_ref();
+        self.waiting || status.is_some_and(|status| status.is_paused())
+    }
 }
 
 impl ServiceSpec {

@@ -2,9 +2,9 @@
 //!
 //! A service with dependencies [waits](Service::waiting) after each change that affects its tasks. Meanwhile its first
 //! tasks stay pending, and an update replaces nothing. Replacements of tasks that ended or lost their node start at
-//! once, because a service must recover even if others do not.
+//! once, because a service must recover even if others do not. They get the earlier version, as do additional slots.
 //!
-//! A new service waits too. A rollback does not wait.
+//! A new service waits too, and so does a paused update that is continued. A rollback does not wait.
 //!
 //! # Failures
 //!
@@ -40,10 +40,17 @@ pub(crate) fn holds_back(state: &State, service: &ServiceId) -> Option<String> {
     missing(state, service)
 }
 
-/// Whether a task is the first one in its slot. All others are replacements.
+/// Whether a task is the first one in its slot. All others are replacements, or add to an earlier version that has
+/// already started.
 pub(crate) fn is_first(state: &State, task: &Task) -> bool {
     let service = state.service(&task.service);
     let is_job = service.is_some_and(|service| service.spec.mode.is_job());
+    let has_started =
+        |other: &Task| other.spec_version == task.spec_version && other.node.is_some();
+    let is_earlier = service.is_some_and(|service| !is_job && service.is_outdated(task));
+    if is_earlier && state.tasks_of(&task.service).any(has_started) {
+        return false;
+    }
     let mut others = state.tasks_in(&task.service, task.slot);
     // Each version of a job is a separate run.
     !others.any(|other| other.id != task.id && (!is_job || other.spec_version == task.spec_version))
@@ -90,7 +97,11 @@ fn is_ready(service: &Service, task: &Task, condition: Condition) -> bool {
             has_container || matches!(state, TaskState::Running | TaskState::Complete)
         }
         Condition::Healthy => task.is_healthy() && task.is_member(),
-        Condition::Completed => state == TaskState::Complete && !service.is_outdated(task),
+        Condition::Completed => {
+            // The history may contain an equal task of an earlier run, while the latest run has not ended.
+            let is_latest = task.is_member() || task.spec_version == service.spec_version;
+            state == TaskState::Complete && is_latest && !service.is_outdated(task)
+        }
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) enum Behaviour {
     CrashesAfter(u64),
     /// Each ends by itself and well this long after its start.
     CompletesAfter(u64),
+    /// The first one fails this long after its start, and the others complete after the same time.
+    FailsFirstRun(u64),
     /// Their image does not exist.
     Missing,
     /// They start, and their health check never passes.

@@ -21,6 +21,8 @@ mod placement;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
+mod retries;
+#[cfg(test)]
 mod scenarios;
 #[cfg(test)]
 #[path = "../../../integration-tests/src/seed.rs"]

@@ -8,7 +8,7 @@
 //! after=SERVICE:started|healthy|completed
 //! volume=NAME:PATH
 //! image=IMAGE made-for=OS/ARCH[,OS/ARCH…]
-//! behaves=healthy|missing|never-healthy|crash=SECONDSs|exit=SECONDSs force
+//! behaves=healthy|missing|never-healthy|crash=SECONDSs|exit=SECONDSs|fails-first=SECONDSs force
 //! [rollback-] parallelism=N delay=SECONDSs monitor=SECONDSs ratio=R deadline=SECONDSs
 //!             action=pause|continue|rollback order=stop-first|start-first
 //!             min-healthy=PERCENT max=PERCENT
@@ -35,6 +35,7 @@ pub(crate) fn behave(simulation: &mut Simulation, name: &str, text: &str) {
     let behaviour = match text.split_once('=') {
         Some(("crash", time)) => Behaviour::CrashesAfter(milliseconds(time)),
         Some(("exit", time)) => Behaviour::CompletesAfter(milliseconds(time)),
+        Some(("fails-first", time)) => Behaviour::FailsFirstRun(milliseconds(time)),
         None if text == "missing" => Behaviour::Missing,
         None if text == "healthy" => Behaviour::Healthy,
         None if text == "never-healthy" => Behaviour::NeverHealthy,

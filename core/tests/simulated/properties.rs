@@ -212,14 +212,9 @@ fn happen(simulation: &mut Simulation, incident: &Incident) {
             update_service(simulation, number, change);
         }
         Incident::Rollback(number) if exists(simulation, number) => {
-            let service = simulation.service(&format!("s{number}"));
-            let command = Command::RollbackService {
-                id: service.id.clone(),
-                expected: service.version,
-                message: "manually requested rollback".to_owned(),
-            };
-            let possible = service.previous_spec.is_some();
-            assert_eq!(simulation.user(command).is_ok(), possible);
+            let name = format!("s{number}");
+            let possible = simulation.service(&name).previous_spec.is_some();
+            assert_eq!(simulation.roll_back(&name).is_ok(), possible);
         }
         Incident::Rebalance(number) if exists(simulation, number) => {
             let id = simulation.service(&format!("s{number}")).id.clone();

@@ -20,6 +20,8 @@
 //! runs on, until it is well. The files `check-NN-*.txt` are the list of the *behaviour checks*: the
 //! behaviours of Docker Swarm that swarmlet keeps. Tests on daemons and hosts cite these numbers.
 //!
+//! `update` runs tasks again that have failed for good, as `service update` does.
+//!
 //! Behaviours hold for a service or for an image. The options that say how a service is
 //! updated are in [`crate::options`].
 
@@ -133,19 +135,6 @@ pub(crate) struct Player {
     output: String,
 }
 
-fn roll_back(simulation: &mut Simulation, name: &str) -> Result<(), String> {
-    let service = simulation.service(name);
-    let command = Command::RollbackService {
-        id: service.id.clone(),
-        expected: service.version,
-        message: "manually requested rollback".to_owned(),
-    };
-    simulation
-        .user(command)
-        .map(drop)
-        .map_err(|refusal| refusal.to_string())
-}
-
 fn update(simulation: &mut Simulation, name: &str, words: &[&str]) -> Result<(), String> {
     let mut spec = simulation.service(name).spec.clone();
     for option in words {
@@ -153,7 +142,7 @@ fn update(simulation: &mut Simulation, name: &str, words: &[&str]) -> Result<(),
     }
     spec.validate().map_err(|invalid| invalid.to_string())?;
     simulation
-        .update(name, |edited| *edited = spec)
+        .deploy(name, |edited| *edited = spec)
         .map(drop)
         .map_err(|refusal| refusal.to_string())
 }
@@ -186,7 +175,7 @@ impl Player {
                 }
             }
             ["rollback", name] => {
-                if let Err(refusal) = roll_back(simulation, name) {
+                if let Err(refusal) = simulation.roll_back(name) {
                     writeln!(self.output, "> {line}\nrefused: {refusal}").unwrap();
                 }
             }

@@ -17,7 +17,7 @@ use swarmlet_core::model::{
 use swarmlet_core::random::Random;
 use swarmlet_core::state::State;
 use swarmlet_core::{
-    endpoints, invariants, liveness, next_deadline, orchestrator, rebalance, scheduler,
+    endpoints, invariants, liveness, next_deadline, orchestrator, rebalance, rerun, scheduler,
 };
 
 use crate::agent::{Agent, Behaviour};
@@ -43,6 +43,8 @@ pub(crate) struct Simulation {
     pub(crate) agents: BTreeMap<NodeId, Agent>,
     pub(crate) behaviours: BTreeMap<String, Behaviour>,
     pub(crate) connections: BTreeMap<TaskId, u64>,
+    /// The first task of each image.
+    first_runs: BTreeMap<String, TaskId>,
     random: Random,
     begin: Timestamp,
     /// What happens to one of the leader's decisions, and how many commands each of them had.
@@ -76,6 +78,7 @@ impl Simulation {
             agents: BTreeMap::new(),
             behaviours: BTreeMap::new(),
             connections: BTreeMap::new(),
+            first_runs: BTreeMap::new(),
             random: Random::new(seed),
             begin,
             disturbance: None,
@@ -157,6 +160,25 @@ impl Simulation {
         })
     }
 
+    /// Changes a service as a deployment does: tasks that were given up run again.
+    pub(crate) fn deploy(&mut self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Outcome {
+        let again = rerun::needs_another_run(&self.state, self.service(name));
+        self.update(name, |spec| {
+            edit(spec);
+            spec.task.force_update += u64::from(again);
+        })
+    }
+
+    /// Rolls a service back, as a user does.
+    pub(crate) fn roll_back(&mut self, name: &str) -> Outcome {
+        let service = self.service(name);
+        self.user(Command::RollbackService {
+            id: service.id.clone(),
+            expected: service.version,
+            message: "manually requested rollback".to_owned(),
+        })
+    }
+
     /// The service of that name, which must exist.
     pub(crate) fn service(&self, name: &str) -> &Service {
         self.state
@@ -228,7 +250,9 @@ impl Simulation {
             self.now = self.now.after(TICK);
             let now = self.now;
             for agent in self.agents.values_mut() {
-                agent.step(now, |task| behaviour(&self.behaviours, task));
+                agent.step(now, |task| {
+                    behaviour(&self.behaviours, &self.first_runs, task)
+                });
             }
         }
         self.change_leader();
@@ -289,6 +313,12 @@ impl Simulation {
     }
 
     fn agents_act(&mut self) -> Vec<Command> {
+        for task in self.state.tasks() {
+            let image = &task.spec.containers[0].image;
+            if !self.first_runs.contains_key(image) {
+                self.first_runs.insert(image.clone(), task.id.clone());
+            }
+        }
         let table = endpoints::derive(&self.state);
         let mut reports = Vec::new();
         for (id, agent) in &mut self.agents {
@@ -297,8 +327,8 @@ impl Simulation {
                 let tasks = self.state.tasks_on(id).cloned().collect();
                 agent.assign(tasks, self.now);
             }
-            let behaviours = &self.behaviours;
-            agent.step(self.now, |task| behaviour(behaviours, task));
+            let (behaviours, first_runs) = (&self.behaviours, &self.first_runs);
+            agent.step(self.now, |task| behaviour(behaviours, first_runs, task));
             if !agent.connected || !member {
                 continue;
             }
@@ -464,10 +494,20 @@ impl Simulation {
 }
 
 /// What becomes of a task's container: what its image does, or else what its service does.
-fn behaviour(behaviours: &BTreeMap<String, Behaviour>, task: &Task) -> Behaviour {
+fn behaviour(
+    behaviours: &BTreeMap<String, Behaviour>,
+    first_runs: &BTreeMap<String, TaskId>,
+    task: &Task,
+) -> Behaviour {
     let image = &task.spec.containers[0].image;
     let known = behaviours
         .get(image)
         .or_else(|| behaviours.get(&task.service_name));
-    known.copied().unwrap_or_default()
+    match known.copied().unwrap_or_default() {
+        Behaviour::FailsFirstRun(ms) if first_runs.get(image) == Some(&task.id) => {
+            Behaviour::CrashesAfter(ms)
+        }
+        Behaviour::FailsFirstRun(ms) => Behaviour::CompletesAfter(ms),
+        behaviour => behaviour,
+    }
 }

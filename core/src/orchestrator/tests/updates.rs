@@ -67,10 +67,11 @@ fn a_new_task_that_the_policy_does_not_restart_is_not_tried_again() {
 }
 
 #[test]
-fn a_paused_update_keeps_a_new_task_that_serves() {
+fn a_paused_update_keeps_a_new_task_that_has_proved_itself() {
     let mut world = updating(|spec| spec.update.order = Some(UpdateOrder::StartFirst));
     let new = starting(&world);
     world.report(&new.id, TaskState::Running);
+    world.pass(Duration::from_secs(5));
     pause_update(&mut world);
     stop_all(&mut world);
     let members = world.members();
@@ -333,7 +334,39 @@ fn a_free_seat_goes_to_the_next_slot() {
     assert_eq!(renewed(&world), [1, 2]);
     world.report(&starting(&world).id, TaskState::Running);
     world.settle();
+    assert_eq!(renewed(&world), [1, 2], "the version must prove itself");
+    world.pass(Duration::from_secs(5));
+    world.settle();
     assert_eq!(renewed(&world), [1, 2, 3]);
+}
+
+#[test]
+#[should_panic(expected = "is stopped while 1 of 2 slots fail")]
+fn stopping_a_healthy_task_while_another_slot_fails_breaks_an_invariant() {
+    let mut world = running(1, 2);
+    let tasks = world.members();
+    world.pass(Duration::from_secs(5));
+    world.report(&tasks[0].id, TaskState::Failed);
+    world.update(1, |spec| spec.task.force_update += 1);
+    world.settle();
+    world.run_all();
+    let next = reconcile(&world.state, world.now.after(Duration::from_secs(5)), 1);
+    world.propose(next);
+    let (id, desired) = (tasks[1].id.clone(), TaskState::Shutdown);
+    world.ok(Command::SetDesired { id, desired });
+}
+
+#[test]
+fn restarts_keep_the_old_version_once_every_manager_accepts_that() {
+    for (schema, expected) in [(1, 1), (2, 0)] {
+        let mut world = running(1, 1);
+        std::sync::Arc::make_mut(world.state.cluster.as_mut().unwrap()).schema = schema;
+        world.update(1, |spec| spec.task.force_update += 1);
+        pause_update(&mut world);
+        world.report(&world.members()[0].id, TaskState::Failed);
+        world.settle();
+        assert_eq!(world.members()[0].spec.force_update, expected);
+    }
 }
 
 #[test]
