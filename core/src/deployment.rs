@@ -29,7 +29,7 @@
 //! | the client stops after the start | none: the leader judges the deployment, and rolls it back if asked to |
 //! | the leader stops | the next one continues from the state. A client repeats its request with the same identifier. |
 //! | a second deployment starts | the first one fails, and names it |
-//! | a service is changed or removed by hand meanwhile | the deployment fails, unless only its number of tasks changed |
+//! | a service is changed or removed by hand meanwhile | the deployment fails without a rollback, unless only its number of tasks changed |
 //! | the automatic rollback is refused | the deployment's reason says why, and nothing changes |
 
 mod rollback;
@@ -42,7 +42,7 @@ use crate::apply::{Rejection, apply};
 use crate::command::{Command, Proposal};
 use crate::model::{
     Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure, NewDeployment, Service,
-    ServiceSpec, StackChange, TaskState, Timestamp, UpdateState, Version, cut,
+    ServiceSpec, StackChange, TaskState, Timestamp, UpdateState, UpdateStatus, Version, cut,
 };
 use crate::random::Random;
 use crate::rerun::needs_another_run;
@@ -99,32 +99,33 @@ pub fn start(
     Ok(proposal.commands)
 }
 
-/// Records a stack as a success if it runs well, and if no deployment has made it what it is. After a failure it is a
-/// mixture of two deployments, and no state to return to.
+/// Records a stack as a success if it runs well, and other commands have changed it since its last success.
 fn record_running(
     state: &State,
     new: &NewDeployment,
     now: Timestamp,
     random: &mut Random,
 ) -> Option<[Command; 2]> {
-    let services: Vec<&Service> = state.services_of(&new.stack).collect();
-    let is_known = match state.history(&new.stack).pop() {
-        None => services.is_empty(),
-        Some(latest) if latest.state == DeploymentState::Succeeded => {
-            latest.services.iter().all(|spec| {
-                let service = state.service_named(&spec.name);
-                service.is_none_or(|service| has_tasks_of(service, spec))
-            })
-        }
-        Some(_) => true,
+    let mut history = state.history(&new.stack);
+    let last_success = history
+        .iter()
+        .rposition(|one| one.state == DeploymentState::Succeeded);
+    history.drain(..last_success.unwrap_or(0));
+    let is_known = |service: &&Service| {
+        let mut specs = history
+            .iter()
+            .filter_map(|one| one.spec_of(&service.spec.name));
+        specs.any(|spec| has_tasks_of(service, spec))
     };
-    if is_known || new.restores.is_some() {
+    let services: Vec<&Service> = state.services_of(&new.stack).collect();
+    if new.restores.is_some() || services.iter().all(is_known) {
         return None;
     }
     let goal = goal(Aim::Rollback, now, verdict::PATIENCE);
+    // A rollback leaves a failed migration behind, and never runs one.
     let is_well = |service: &&Service| {
-        let report = verdict::judge(state, &service.id, &goal, now);
-        report.verdict == Verdict::Converged
+        verdict::is_one_time(state, service)
+            || verdict::judge(state, &service.id, &goal, now).verdict == Verdict::Converged
     };
     services.iter().all(is_well).then(|| {
         let id = DeploymentId::from_random(random.next_u128());
@@ -159,11 +160,17 @@ fn has_tasks_of(service: &Service, spec: &ServiceSpec) -> bool {
 }
 
 /// Prepares the specification that a deployment gives an existing service. A file does not count how often tasks were
-/// forced to start again, so that number comes from the service. It is raised if the tasks have failed: whoever deploys
+/// forced to start again, so that number comes from the service. It is raised if the tasks have failed: a user who deploys
 /// again has probably removed the cause.
 pub fn continue_service(state: &State, service: &Service, spec: &mut ServiceSpec) {
+    // A paused update continues without a back-off anyway.
+    let is_paused = service
+        .update_status
+        .as_ref()
+        .is_some_and(UpdateStatus::is_paused);
+    let is_crashing = || !is_paused && verdict::is_crashing(state, service);
     if !keep_running_tasks(state, service, spec)
-        && (needs_another_run(state, service) || verdict::is_crashing(state, service))
+        && (needs_another_run(state, service) || is_crashing())
     {
         spec.task.force_update += 1;
     }
@@ -194,7 +201,7 @@ pub fn reports(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Re
     let one = |spec: &ServiceSpec| {
         let name = &spec.name;
         let Some(service) = state.service_named(name) else {
-            return Report::failed(name, format!("service {name} was removed in the meantime"));
+            return Report::disturbed(name, format!("service {name} was removed in the meantime"));
         };
         let reached = service.update_status.as_ref().map(|status| status.state);
         let aim = match reached {
@@ -206,7 +213,7 @@ pub fn reports(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Re
             ) => Aim::Update,
             _ => {
                 let reason = format!("another command has changed service {name} in the meantime");
-                return Report::failed(name, reason);
+                return Report::disturbed(name, reason);
             }
         };
         let goal = goal(aim, deployment.started_at, deployment.patience);
@@ -272,9 +279,15 @@ pub fn latest(state: &State) -> Vec<&Deployment> {
 fn end(state: &State, deployment: &Deployment, now: Timestamp) -> Option<Command> {
     let reports = reports(state, deployment, now);
     let failure = first_failure(&reports).cloned();
-    let rolls_back = failure.is_some() && deployment.rolls_back;
+    let failures = || reports.iter().filter_map(Report::failure);
+    // A rollback would undo the other command, which may be a hotfix or the removal of the stack.
+    let is_disturbed = failures().any(|failure| failure.service.is_empty());
+    let rolls_back = failure.is_some() && deployment.rolls_back && !is_disturbed;
+    // A service that the deployment has not changed may recover once the others run.
+    let is_urgent =
+        rolls_back && failures().any(|failure| deployment.has_changed(&failure.service));
     let is_open = reports.iter().any(|one| one.verdict == Verdict::Open);
-    (rolls_back || !is_open).then(|| {
+    (is_urgent || !is_open).then(|| {
         Command::EndDeployment(Box::new(DeploymentEnd {
             id: deployment.id.clone(),
             failure: failure.map(|failure| Failure {

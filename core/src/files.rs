@@ -35,7 +35,11 @@ fn in_history(state: &State) -> BTreeSet<&FileId> {
     let good = state.deployments().filter(|one| one.failure.is_none());
     let kept = good.filter(|one| bytes <= MAX_TOTAL_BYTES / 2 || is_last_success(one));
     kept.flat_map(|one| {
-        let used = one.services.iter().flat_map(|spec| spec.files());
+        let used = one
+            .services
+            .iter()
+            .chain(&one.others)
+            .flat_map(|spec| spec.files());
         used.filter_map(|(_, _, id)| id).chain(&one.files)
     })
     .collect()

@@ -16,6 +16,7 @@
 //! | no node can run a task | [`Goal::patience`] |
 //! | a task fails its checks and is not replaced | [`UNHEALTHY`] |
 //! | no published TCP port answers | the time in `ports.rs` |
+//! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
 //!
@@ -107,12 +108,11 @@ pub struct Report {
 }
 
 impl Report {
-    /// The report on a service whose tasks cannot be judged.
-    #[must_use]
-    pub fn failed(name: &str, reason: String) -> Self {
+    /// The report on a service that another command has changed or removed.
+    pub(crate) fn disturbed(name: &str, reason: String) -> Self {
         Self {
             verdict: Verdict::Failed(Failure {
-                service: name.to_owned(),
+                service: String::new(),
                 reason,
                 task: None,
             }),
@@ -140,7 +140,7 @@ impl Report {
 pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Report {
     let Some(service) = state.service(id).filter(|service| !service.removing) else {
         let name = state.service(id).map_or(id.as_str(), |one| &one.spec.name);
-        return Report::failed(name, format!("service {name} was removed in the meantime"));
+        return Report::disturbed(name, format!("service {name} was removed in the meantime"));
     };
     let status = service.update_status.as_ref();
     let is_earlier = |status: &UpdateStatus| Some(status.started_at) == goal.earlier_update;
@@ -322,6 +322,10 @@ impl Case<'_> {
     fn verify(&self, report: &mut Report) {
         let healthy = self.tally.newest.iter().copied();
         let running: Vec<&Task> = healthy.filter(|task| task.is_healthy()).collect();
+        if let Some(failure) = self.ended_server() {
+            report.verdict = Verdict::Failed(failure);
+            return;
+        }
         let may_be_job = self.may_be_job(&running);
         let first_run = self.first_run(&running, may_be_job);
         let watch = |task: &Task| match task.restart.failures {
@@ -345,6 +349,19 @@ impl Case<'_> {
                 self.tally.service.spec.name
             ));
         }
+    }
+
+    /// A program that prints its usage, or goes to the background, exits with 0 and serves no port.
+    fn ended_server(&self) -> Option<Failure> {
+        let (tally, spec) = (&self.tally, &self.tally.service.spec);
+        let ended = tally.newest.iter().copied().find(|task| !task.is_live());
+        let task = ended.filter(|_| tally.job.is_none() && !spec.ports.is_empty())?;
+        let reason = format!(
+            "service {} publishes a port, but task {} has exited with code 0: let its program run in the foreground",
+            spec.name,
+            task.name()
+        );
+        Some(tally.failure(reason, Some(task)))
     }
 
     fn monitor(&self) -> Duration {

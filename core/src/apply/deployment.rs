@@ -1,6 +1,5 @@
 //! Commands about deployments. A deployment applies all its changes or none.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::service::PortCheck;
@@ -8,7 +7,7 @@ use super::{Change, Outcome, Rejection, file, network, service, update};
 use crate::changed::Changed;
 use crate::model::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure,
-    FileId, NewDeployment, Service, ServiceId, ServiceSpec, StackChange, Staged, is_of,
+    FileId, NewDeployment, Service, ServiceId, ServiceSpec, StackChange, Staged, Version, is_of,
 };
 use crate::state::State;
 
@@ -114,7 +113,18 @@ impl Applying<'_> {
             }
             StackChange::PutFile { id, kind, spec } => {
                 let action = put(state.file_named(*kind, &spec.name).is_some());
-                let changed = file::create(state, change, id, *kind, spec, true)?;
+                // A content that comes back keeps its version, so that the tasks which still have it stay.
+                let earlier = state
+                    .files()
+                    .filter(|file| file.kind == *kind && file.spec.name == spec.name);
+                let earlier = earlier
+                    .filter(|file| file.spec.has_content_of(spec))
+                    .min_by_key(|file| file.replaced);
+                let mut changed = match earlier.map(|file| file.id.clone()) {
+                    Some(earlier) => file::restore(state, change, &earlier)?,
+                    None => Vec::new(),
+                };
+                changed.extend(file::create(state, change, id, *kind, spec, true)?);
                 self.note(changed, kind.name(), &spec.name, action);
             }
             StackChange::RestoreFile(id) => {
@@ -148,7 +158,11 @@ impl Applying<'_> {
         let action = put(known.is_some());
         let (id, changed) = match known {
             Some((id, version)) => {
-                let changed = update::set_spec(state, change, &id, version, spec, later)?;
+                let mut changed = update::set_spec(state, change, &id, version, spec, later)?;
+                // A change of the replicas alone leaves an update paused, but a deployment asks for all of it.
+                if let Some(version) = paused(state, &id) {
+                    changed.extend(update::set_spec(state, change, &id, version, spec, later)?);
+                }
                 (id, changed)
             }
             None => (id.clone(), service::create(state, change, id, spec, later)?),
@@ -188,8 +202,12 @@ impl Applying<'_> {
             service::check_ports(state, &service.id, &service.spec.ports)
                 .map_err(|cause| cause.of_service(&service.spec.name))?;
         }
+        let others = state.services_of(&new.stack);
+        let mut others: Vec<&Service> = others
+            .filter(|one| !self.services.contains(&one.id))
+            .collect();
         if new.changes == 0 {
-            services.extend(state.services_of(&new.stack));
+            services.append(&mut others);
         }
         let files = state.files().filter(|file| !file.replaced);
         let files = files.filter(|file| is_of(&file.spec.labels, &new.stack));
@@ -206,12 +224,23 @@ impl Applying<'_> {
             rolls_back: new.rolls_back,
             patience: new.patience,
             services: services.iter().map(|one| one.spec.clone()).collect(),
+            others: others.iter().map(|one| one.spec.clone()).collect(),
             files: files.map(|file| file.id.clone()).collect(),
             applied: self.applied,
             completed: Vec::new(),
         };
         Ok((deployment, self.changed))
     }
+}
+
+/// The version of a service whose update is paused.
+fn paused(state: &State, id: &ServiceId) -> Option<Version> {
+    let service = state.service(id)?;
+    service
+        .update_status
+        .as_ref()?
+        .is_paused()
+        .then_some(service.version)
 }
 
 fn put(exists: bool) -> AppliedAction {
@@ -287,8 +316,7 @@ pub(super) fn end(state: &mut State, change: Change, end: &DeploymentEnd) -> Out
 /// Marks what a rollback has undone: the deployment before it, and the successes since its target. A further rollback
 /// does not return to them.
 fn mark_undone(state: &mut State, stack: &str, target: u32, rollback: u32) -> Vec<Changed> {
-    let deployments: &mut BTreeMap<_, _> = &mut state.deployments;
-    let undone = deployments.values_mut().filter(|one| {
+    let undone = state.deployments.values_mut().filter(|one| {
         let counts = one.state == DeploymentState::Succeeded || one.number + 1 == rollback;
         one.stack == stack && target < one.number && one.number < rollback && counts
     });

@@ -4,20 +4,22 @@
 //!
 //! | what stays | why |
 //! |---|---|
-//! | jobs and migrations | any change would run them again |
+//! | jobs and migrations | any change would run them again. One that has yet to start, or to be tried again, is removed. |
 //! | volumes and networks | a rollback loses no data |
 //! | registry credentials and certificates | the earlier ones may have expired |
 //! | the number of tasks that autoscaling chose | the load has not changed |
 
 use std::mem::discriminant;
 
-use super::keep_running_tasks;
+use super::{continue_service, has_tasks_of};
 use crate::apply::Rejection;
 use crate::edit::keep_autoscaling;
 use crate::model::{
-    Deployment, DeploymentState, FileId, Service, ServiceId, ServiceSpec, StackChange, is_of,
+    Deployment, DeploymentState, FileId, RestartCondition, Service, ServiceId, ServiceSpec,
+    StackChange, Task, TaskState, is_of,
 };
 use crate::random::Random;
+use crate::restart_policy::is_over;
 use crate::state::State;
 use crate::verdict::is_one_time;
 
@@ -53,6 +55,7 @@ pub enum NoRollback {
 
 /// The deployment to return to: the chosen one, else the last success if a later deployment has failed or still runs,
 /// else the success before it. Successes that would change nothing are skipped, because pipelines deploy unchanged files.
+/// If other commands have changed services since the last success, the rollback undoes only that.
 ///
 /// # Errors
 /// There is no such deployment.
@@ -64,7 +67,11 @@ pub fn target<'a>(
     let mut history = state.history(stack);
     let name = stack.to_owned();
     let latest = *history.last().ok_or(NoRollback::NoHistory(name.clone()))?;
-    if let Some(number) = chosen {
+    // A rollback that is repeated while it runs keeps its target.
+    let repeated = latest
+        .restores
+        .filter(|_| latest.state == DeploymentState::Running);
+    if let Some(number) = chosen.or(repeated) {
         return match history.into_iter().find(|one| one.number == number) {
             Some(one) if one.failure.is_none() && one.ended_at.is_some() => Ok(one),
             Some(_) => Err(NoRollback::NotGood(name, number)),
@@ -74,6 +81,13 @@ pub fn target<'a>(
     history.retain(|one| one.state == DeploymentState::Succeeded && one.number != latest.number);
     if latest.state != DeploymentState::Succeeded {
         return history.pop().ok_or(NoRollback::NoSuccess(name));
+    }
+    let is_changed = |spec: &ServiceSpec| {
+        let service = state.service_named(&spec.name);
+        service.is_some_and(|service| !has_tasks_of(service, spec) && !has_run(state, latest, spec))
+    };
+    if latest.services.iter().any(is_changed) {
+        return Ok(latest);
     }
     let mut earlier = history.into_iter();
     let found = earlier.rfind(|one| differs(state, one));
@@ -94,7 +108,13 @@ fn differs(state: &State, target: &Deployment) -> bool {
 /// The changes that return a stack to a deployment.
 #[must_use]
 pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<StackChange> {
-    let specs = target.services.iter();
+    let mut later = state.history(&target.stack);
+    later.retain(|one| one.number > target.number);
+    let was_changed = |spec: &&ServiceSpec| later.iter().any(|one| one.has_changed(&spec.name));
+    let specs = target
+        .services
+        .iter()
+        .chain(target.others.iter().filter(was_changed));
     let specs = specs.filter(|spec| !has_run(state, target, spec));
     let specs: Vec<ServiceSpec> = specs.map(|spec| restored(state, spec)).collect();
     let files = target.files.iter();
@@ -104,7 +124,16 @@ pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<
         match specs.iter().find(|spec| spec.name == service.spec.name) {
             // The mode of a service cannot change.
             Some(spec) => discriminant(&spec.mode) != discriminant(&service.spec.mode),
-            None => was_added(state, target, service),
+            None => match target.spec_of(&service.spec.name) {
+                Some(spec) => {
+                    has_run(state, target, spec)
+                        && !has_tasks_of(service, spec)
+                        && will_start(state, service)
+                }
+                None => later.iter().any(|one| {
+                    one.started_at == service.created_at && one.has_changed(&service.spec.name)
+                }),
+            },
         }
     });
     changes.extend(gone.map(|service| StackChange::RemoveService(service.id.clone())));
@@ -112,43 +141,48 @@ pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<
         id: ServiceId::from_random(random.next_u128()),
         spec: Box::new(spec),
     }));
-    let later = state.files().filter(|file| {
+    let added = state.files().filter(|file| {
         !file.replaced
             && is_of(&file.spec.labels, &target.stack)
             && !target.files.contains(&file.id)
     });
-    changes.extend(later.map(|file| StackChange::RetireFile(file.id.clone())));
+    changes.extend(added.map(|file| StackChange::RetireFile(file.id.clone())));
     changes
 }
 
-/// Whether a service of the deployment ran to completion.
+/// Whether a service of the deployment runs to completion. It may have completed only after the deployment's verdict.
 fn has_run(state: &State, target: &Deployment, spec: &ServiceSpec) -> bool {
+    let may_end = spec.ports.is_empty() && spec.task.restart.condition() != RestartCondition::Any;
+    let is_its_end = |task: &Task| {
+        task.status.state == TaskState::Complete && spec.makes(&task.spec, &task.ports)
+    };
     spec.mode.is_job()
         || target.completed.contains(&spec.name)
         || state.service_named(&spec.name).is_some_and(|service| {
-            service.spec.mode.kind() == spec.mode.kind() && is_one_time(state, service)
+            (service.spec.mode.kind() == spec.mode.kind() && is_one_time(state, service))
+                || (may_end && state.tasks_of(&service.id).any(is_its_end))
         })
 }
 
-/// Whether a later deployment has created a service. Services that an earlier one left behind, or that a user created by
-/// hand, stay.
-fn was_added(state: &State, target: &Deployment, service: &Service) -> bool {
-    let has_it = |one: &Deployment| one.services.iter().any(|it| it.name == service.spec.name);
-    let mut later = state.history(&target.stack).into_iter();
-    service.created_at > target.started_at
-        && !has_it(target)
-        && later.any(|one| one.number > target.number && has_it(one))
+/// Whether a migration would start after the rollback. One that is in its first run may finish, because stopping it halfway
+/// could be worse.
+fn will_start(state: &State, service: &Service) -> bool {
+    let is_settled = |task: &Task| match task.status.state {
+        TaskState::Starting | TaskState::Running => task.restart.failures == 0,
+        TaskState::Complete => true,
+        _ => !task.is_live() && task.is_member() && is_over(task, &service.spec.task.restart),
+    };
+    let mut tasks = state.tasks_of(&service.id);
+    !tasks.any(|task| !service.is_outdated(task) && is_settled(task))
 }
 
 fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
     let mut spec = earlier.clone();
     if let Some(service) = state.service_named(&spec.name) {
-        if spec.autoscale.is_some() {
-            keep_autoscaling(&service.spec, &mut spec);
-        }
+        keep_autoscaling(&service.spec, &mut spec);
         spec.task.renew_credentials(&service.spec.task);
         spec.renew_certificates(&service.spec);
-        keep_running_tasks(state, service, &mut spec);
+        continue_service(state, service, &mut spec);
     }
     spec
 }

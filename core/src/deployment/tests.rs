@@ -1,7 +1,7 @@
 use super::*;
 use crate::model::{
-    Content, FileId, FileKind, FileReference, FileSpec, NAMESPACE_LABEL, RestartCondition,
-    ServiceId, ServiceMode, Task,
+    Condition, Content, Dependency, FileId, FileKind, FileReference, FileSpec, NAMESPACE_LABEL,
+    RestartCondition, ServiceId, ServiceMode, Task,
 };
 use crate::testing::{World, ingress, spec};
 
@@ -292,20 +292,82 @@ fn only_a_failed_migration_runs_again() {
 
 #[test]
 fn a_failure_waits_for_the_other_services_unless_a_rollback_follows() {
-    for (rolls_back, expected) in [(false, None), (true, Some("a"))] {
+    for (rolls_back, ends) in [(false, 0), (true, 1)] {
         let mut shop = Shop::new();
         shop.rolls_back = rolls_back;
-        shop.begin(&[service("a", "v1"), service("b", "v1")])
+        shop.begin(&[migration("broken"), service("web", "v1")])
             .unwrap();
-        let id = shop.named("a").id;
-        shop.world.ok(Command::RemoveService { id });
-        let ends = advance(&shop.world.state, shop.world.now, 7);
-        let failed = ends.into_iter().find_map(|command| match command {
-            Command::EndDeployment(end) => Some(end.failure?.service),
-            _ => None,
-        });
-        assert_eq!(failed.as_deref(), expected);
+        shop.world.settle();
+        let task = shop
+            .world
+            .members()
+            .into_iter()
+            .find(|task| task.service_name == "migrate");
+        shop.world.report(&task.unwrap().id, TaskState::Failed);
+        assert_eq!(advance(&shop.world.state, shop.world.now, 7).len(), ends);
     }
+}
+
+#[test]
+fn no_rollback_undoes_the_removal_of_a_stack() {
+    let mut shop = Shop::new();
+    shop.deploy(&[service("a", "v1"), service("b", "v1")]);
+    shop.rolls_back = true;
+    shop.begin(&[service("a", "v2"), service("b", "v2")])
+        .unwrap();
+    let id = shop.named("a").id;
+    shop.world.ok(Command::RemoveService { id });
+    shop.run();
+    assert_eq!(
+        (shop.history().pop().unwrap(), shop.images()),
+        ("2 failed".to_owned(), vec!["b v2".to_owned()])
+    );
+}
+
+#[test]
+fn a_migration_that_has_not_started_does_not_run_after_a_rollback() {
+    let mut shop = Shop::new();
+    let after_db = |image| ServiceSpec {
+        depends_on: vec![Dependency {
+            service: "db".to_owned(),
+            condition: Condition::Healthy,
+        }],
+        ..migration(image)
+    };
+    shop.deploy(&[service("db", "v1"), after_db("v1")]);
+    shop.begin(&[service("db", "broken"), after_db("v2")])
+        .unwrap();
+    shop.roll_back(None).unwrap();
+    assert_eq!(shop.images(), ["db v1"]);
+}
+
+#[test]
+fn a_rollback_that_is_repeated_keeps_its_target() {
+    let mut shop = Shop::new();
+    shop.deploy(&[service("web", "v1")]);
+    shop.deploy(&[service("web", "v2")]);
+    let first = shop.put(service("web", "v1"));
+    shop.start(vec![first], Some(1)).unwrap();
+    shop.roll_back(None).unwrap();
+    assert_eq!(shop.images(), ["web v1"]);
+}
+
+#[test]
+fn a_rollback_undoes_other_commands_first_and_restores_what_was_left_behind() {
+    let mut shop = Shop::new();
+    shop.deploy(&[service("web", "v1"), service("worker", "v1")]);
+    shop.deploy(&[service("web", "v2")]);
+    let web = shop.named("web");
+    shop.world.ok(Command::UpdateService {
+        id: web.id,
+        expected: web.version,
+        spec: Box::new(service("web", "v3")),
+    });
+    shop.roll_back(None).unwrap();
+    assert_eq!(shop.images(), ["web v2", "worker v1"]);
+    shop.deploy(&[service("web", "v2"), service("worker", "broken")]);
+    shop.roll_back(None).unwrap();
+    assert_eq!(shop.images(), ["web v2", "worker v1"]);
 }
 
 #[test]

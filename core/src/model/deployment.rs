@@ -36,6 +36,8 @@ pub struct Deployment {
     pub patience: Duration,
     /// The specifications of its services, with the chosen ports and the versions of secrets and configs.
     pub services: Vec<ServiceSpec>,
+    /// The same for the stack's services that it did not name. They have no part in its verdict.
+    pub others: Vec<ServiceSpec>,
     /// The stack's current secrets and configs, once the deployment was applied.
     pub files: Vec<FileId>,
     /// The objects that it changed.
@@ -50,6 +52,20 @@ impl Deployment {
 
     /// The maximum number of changes in one deployment.
     pub const MAX_CHANGES: u32 = 5_000;
+
+    /// The specification that a service had once the deployment was applied.
+    #[must_use]
+    pub fn spec_of(&self, name: &str) -> Option<&ServiceSpec> {
+        let mut all = self.services.iter().chain(&self.others);
+        all.find(|spec| spec.name == name)
+    }
+
+    /// Whether it created, updated or removed a service.
+    #[must_use]
+    pub fn has_changed(&self, service: &str) -> bool {
+        let mut applied = self.applied.iter();
+        applied.any(|one| one.kind == "service" && one.name == service)
+    }
 }
 
 /// State of a deployment.
@@ -84,7 +100,7 @@ impl fmt::Display for DeploymentState {
 /// Why a service does not run as specified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The name of the service that caused it; empty if no single one did.
+    /// The name of the service that caused it; empty if another command did.
     pub service: String,
     /// The cause, as a sentence that names the service.
     pub reason: String,

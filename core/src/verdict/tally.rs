@@ -84,10 +84,9 @@ pub(crate) fn is_one_time(state: &State, service: &Service) -> bool {
             }))
 }
 
-/// Whether every slot of a service has failed several times in a row, and none is running now.
+/// Whether a slot of a service has failed several times in a row, and waits for its next attempt.
 pub(crate) fn is_crashing(state: &State, service: &Service) -> bool {
-    let tally = Tally::of(state, service, Aim::Tasks);
-    tally.crashing().is_some() && !tally.newest.iter().any(|task| tally.is_well(task))
+    Tally::of(state, service, Aim::Tasks).crashing().is_some()
 }
 
 /// The tasks that count for a verdict.

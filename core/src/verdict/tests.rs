@@ -282,10 +282,16 @@ fn a_service_that_may_be_a_job_is_watched_longer() {
     let mut ends = Waiting::new(1, once);
     ends.tell(1, TaskState::Complete, |_| {});
     assert_eq!(ends.verdict(), "converged");
-    Waiting::converged(1, |server| {
+    let mut server = Waiting::converged(1, |server| {
         once(server);
         server.ports = vec![ingress(80, 80)];
     });
+    server.tell(1, TaskState::Complete, |_| {});
+    assert!(
+        server
+            .verdict()
+            .starts_with("service web publishes a port, but task web.1 has exited")
+    );
 }
 
 #[test]

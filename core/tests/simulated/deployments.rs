@@ -162,12 +162,13 @@ impl Shop {
             return;
         };
         let changes = deployment::rollback(state, target, &mut self.random);
-        let (number, before) = (target.number, self.simulation.service("migrate").clone());
+        let migrate = |shop: &Self| shop.simulation.state.service_named("migrate").cloned();
+        let (number, before) = (target.number, migrate(self));
         self.start(changes, Some(number));
-        assert_eq!(
-            *self.simulation.service("migrate"),
-            before,
-            "a rollback has touched the migration"
+        let after = migrate(self);
+        assert!(
+            after.is_none() || after == before,
+            "a rollback runs the migration"
         );
     }
 

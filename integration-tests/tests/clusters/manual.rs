@@ -33,6 +33,7 @@ const NO_CLUSTER: &str = "swarmlet down --yes";
 const PAGES: &[(&str, Example)] = &[
     ("README.md", RunsAfter(AS_IT_IS)),
     ("docs/compose.md", RunsAfter("swarmlet stack rm shop")),
+    ("docs/deployments.md", RunsAfter(AS_IT_IS)),
     ("docs/services.md", RunsAfter("swarmlet stack rm votes")),
     ("docs/secrets.md", RunsAfter(NO_SERVICES)),
     ("docs/networks.md", RunsAfter(NO_SERVICES)),

@@ -68,7 +68,7 @@ pub(super) fn list(state: &State, stack: Option<&str>) -> Vec<v1::DeploymentView
 /// The names of the fields that differ between two deployments, by service.
 fn fields(before: &Deployment, after: &Deployment) -> BTreeMap<String, String> {
     let of = |new: &ServiceSpec| {
-        let old = before.services.iter().find(|old| old.name == new.name)?;
+        let old = before.spec_of(&new.name)?;
         let differences = difference::between(old, new).into_iter();
         let names: Vec<String> = differences.map(|one| one.field).collect();
         (!names.is_empty()).then(|| (new.name.clone(), names.join(", ")))
@@ -80,6 +80,7 @@ fn fields(before: &Deployment, after: &Deployment) -> BTreeMap<String, String> {
 fn shown(deployment: &Deployment) -> v1::Deployment {
     let shown = Deployment {
         services: Vec::new(),
+        others: Vec::new(),
         ..deployment.clone()
     };
     (&shown).into()

@@ -32,7 +32,7 @@ mirrored!(Aim {
 });
 
 record!(Deployment {
-    id, stack, number, user, state, failure, restores, rolls_back, services, files, applied, completed;
+    id, stack, number, user, state, failure, restores, rolls_back, services, others, files, applied, completed;
     started_at = started_at_ms, ended_at = ended_at_ms, patience = patience_ns
 });
 record!(Failure { service, reason; task = task_id });

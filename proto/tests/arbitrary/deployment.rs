@@ -67,7 +67,7 @@ pub(crate) fn deployment() -> impl Strategy<Value = Deployment> {
         failure(),
     );
     let lists = (
-        vec(service_spec().boxed(), 0..2),
+        vec(service_spec().boxed(), 0..3),
         vec(file_id(), 0..3),
         vec(applied, 0..3),
         vec(text(), 0..3),
@@ -86,6 +86,7 @@ pub(crate) fn deployment() -> impl Strategy<Value = Deployment> {
                 restores: new.restores,
                 rolls_back: new.rolls_back,
                 patience: new.patience,
+                others: services.iter().skip(1).cloned().collect(),
                 services,
                 files,
                 applied,

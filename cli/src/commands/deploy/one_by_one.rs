@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use swarmlet_core::deployment::continue_service;
-use swarmlet_core::model::{AppliedAction, Timestamp};
+use swarmlet_core::model::{AppliedAction, Timestamp, UpdateStatus};
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1::planned_change::Change;
 
@@ -52,6 +52,15 @@ pub(super) async fn deploy(
     }
     let (mut awaited, mut warnings) = (Vec::new(), BTreeSet::new());
     for put in &changes.services {
+        // A change of the replicas alone leaves an update paused. The request that follows continues it.
+        let status = state
+            .service_named(&put.spec.name)
+            .and_then(|one| one.update_status.as_ref());
+        if let (true, Change::UpdateService(request)) =
+            (status.is_some_and(UpdateStatus::is_paused), put.request())
+        {
+            call(client.control().update_service(request)).await?;
+        }
         awaited.push(send(put, &mut warnings, client).await?);
     }
     changes.files.remove(client).await?;
