@@ -136,11 +136,7 @@ mod tests {
         let container = ContainerStatus {
             id: "abc".to_owned(),
             pid: 7,
-            exit_code: None,
-            address: None,
-            ejected: false,
-            listening: Vec::new(),
-            unbound: Vec::new(),
+            ..ContainerStatus::default()
         };
         let seconds = |groups| {
             let files = BTreeMap::from([

@@ -15,7 +15,7 @@ use std::fmt;
 use crate::command::Command;
 use crate::model::{
     Cluster, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins, ProblemKind,
-    ServiceSpec, Setting,
+    ServiceSpec, Setting, TaskStatus,
 };
 use crate::state::State;
 
@@ -78,6 +78,7 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Service(spec) if Setting::uses_schema(spec, 2)),
     },
     ORIGINS,
+    FACTS,
 ];
 
 /// The origins of a service's settings. Only managers see them, so older workers do not matter. They are never refused,
@@ -98,6 +99,38 @@ pub fn drop_early_origins(state: &State, spec: &mut ServiceSpec) {
     if state.cluster().map_or(0, |cluster| cluster.schema) < ORIGINS.schema {
         spec.origins = Origins::default();
     }
+}
+
+/// What a node observes about a container besides its state: closed ports, and kills for memory. The rest of a status
+/// must not wait for them, so they are left out: see [`without_early_facts`].
+const FACTS: Feature = Feature {
+    name: "reports of closed ports and of kills for memory",
+    schema: 2,
+    is_used: |asked| match asked {
+        Asked::Command(Command::ReportTask { status, .. }) => {
+            let mut container = status.container.iter();
+            container.any(|it| it.probed.is_some() || it.memory_kill.is_some())
+        }
+        _ => false,
+    },
+};
+
+/// Whether the log may contain closed ports and kills for memory. A manager of an older version would not see them as
+/// a change of the task, and its state would differ.
+#[must_use]
+pub fn records_facts(state: &State) -> bool {
+    state.cluster().map_or(0, |cluster| cluster.schema) >= FACTS.schema
+}
+
+/// The part of a status that may enter the log: see [`records_facts`].
+#[must_use]
+pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
+    let mut status = status.clone();
+    if let Some(container) = status.container.as_mut().filter(|_| !records_facts(state)) {
+        container.probed = None;
+        container.memory_kill = None;
+    }
+    status
 }
 
 /// The error for a feature that cannot be used yet.

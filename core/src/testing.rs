@@ -13,9 +13,9 @@ use std::time::Duration;
 use crate::apply::{Outcome, apply};
 use crate::command::{Command, Proposal};
 use crate::model::{
-    Availability, Node, NodeId, NodeSpec, NodeState, Notice, NoticeKind, PortMode, PortSpec,
-    Protocol, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState, TaskStatus,
-    Timestamp, Version,
+    Availability, ContainerStatus, Node, NodeId, NodeSpec, NodeState, Notice, NoticeKind, PortMode,
+    PortSpec, Protocol, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState,
+    TaskStatus, Timestamp, Version,
 };
 use crate::state::State;
 
@@ -178,6 +178,20 @@ impl World {
         let task = self.state.task(id).unwrap();
         let mut status = observed(task, TaskState::Preparing);
         status.error = Some("the registry does not answer".to_owned());
+        let command = Command::ReportTask {
+            id: id.clone(),
+            by: task.node.clone(),
+            status: Box::new(status),
+        };
+        self.ok(command);
+    }
+
+    /// Reports a task as running, with these TCP targets closed. All others answer.
+    #[track_caller]
+    pub(crate) fn probe(&mut self, id: &TaskId, closed: &[u16]) {
+        let task = self.state.task(id).unwrap();
+        let mut status = observed(task, TaskState::Running);
+        status.container = Some(ContainerStatus::default().with_closed(closed));
         let command = Command::ReportTask {
             id: id.clone(),
             by: task.node.clone(),

@@ -134,6 +134,8 @@ pub enum Action {
     Healthy,
     /// The task fails its checks, and gets no connections.
     Unhealthy,
+    /// The kernel has killed a process of the task for lack of memory.
+    Oom,
     /// The task gets no new connections, because it is about to stop.
     Drain,
     /// The task was told to stop.
@@ -144,7 +146,7 @@ pub enum Action {
 
 impl Action {
     /// All actions.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Create,
         Self::Update,
         Self::Remove,
@@ -153,6 +155,7 @@ impl Action {
         Self::Start,
         Self::Healthy,
         Self::Unhealthy,
+        Self::Oom,
         Self::Drain,
         Self::Stop,
         Self::Die,
@@ -170,6 +173,7 @@ impl fmt::Display for Action {
             Self::Start => "start",
             Self::Healthy => "health_status: healthy",
             Self::Unhealthy => "health_status: unhealthy",
+            Self::Oom => "oom",
             Self::Drain => "drain",
             Self::Stop => "stop",
             Self::Die => "die",

@@ -33,6 +33,7 @@ mod own_ports;
 mod placement;
 mod ports;
 mod problem;
+mod reach;
 mod resources;
 mod runnable;
 mod service;
@@ -91,6 +92,7 @@ pub use placement::{
 pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol};
 pub use problem::{Closed, DiskUser, Impairment, NodeProblem, Place, Problem, ProblemKind};
+pub use reach::{ClosedPort, Probed, Reach};
 pub use resources::{ResourceRequirements, Resources};
 pub use runnable::MAX_HOSTNAME;
 pub use service::{Rebalance, Service, ServiceSpec};

@@ -10,6 +10,7 @@ use super::container::TaskSpec;
 use super::id::{NodeId, ServiceId, TaskId};
 use super::network::TaskNetwork;
 use super::ports::{PortMode, PortSpec, Protocol};
+use super::reach::Probed;
 use super::settings::RestartCondition;
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
@@ -300,11 +301,21 @@ pub struct ContainerStatus {
     /// Targets of published UDP ports that its programs have not bound yet.
     #[serde(rename = "UnboundUDP", skip_serializing_if = "Vec::is_empty")]
     pub unbound: Vec<u16>,
+    /// Whether its published TCP ports answer: see [`Task::reach`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probed: Option<Probed>,
+    /// When the node last noticed that the kernel had killed one of its processes for lack of memory, by the node's
+    /// clock. The container may have continued.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_kill: Option<Timestamp>,
 }
 
 impl ContainerStatus {
     /// In `listening`: every port is open.
     pub const ALL_PORTS: u16 = 0;
+
+    /// The text for a [`memory_kill`](Self::memory_kill).
+    pub const MEMORY_KILL: &str = "a process was killed for memory";
 }
 
 /// A port of a running task, with the address at which other nodes reach it.

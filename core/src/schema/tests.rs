@@ -2,8 +2,11 @@ use std::time::Duration;
 
 use super::*;
 use crate::diagnosis::{self, Heard};
-use crate::model::{Impairment, LbPolicy, ManagerInfo, RuntimeKind, ServiceMode, TaskId, Version};
-use crate::testing::{World, cluster, node, node_id, spec};
+use crate::model::{
+    ContainerStatus, Impairment, LbPolicy, ManagerInfo, RuntimeKind, ServiceMode, TaskId,
+    TaskState, Timestamp, Version,
+};
+use crate::testing::{World, cluster, node, node_id, observed, spec};
 
 fn check(in_use: u32, managers: &[u32], workers: &[u32], expected: Option<u32>) {
     let cluster = Cluster {
@@ -279,7 +282,7 @@ fn an_impairment_enters_the_log_only_when_all_managers_know_impairments() {
             ..cluster()
         });
         let state = State::restore(Version(1), cluster, vec![node(1)], vec![], vec![], vec![]);
-        diagnosis::judge(&state, &heard, FEATURES, crate::model::Timestamp(1)).len()
+        diagnosis::judge(&state, &heard, FEATURES, Timestamp(1)).len()
     };
     assert_eq!((reports(1), reports(2)), (0, 1));
     // The node itself knows it in any case.
@@ -328,4 +331,35 @@ fn a_node_that_returns_with_an_older_version_gets_no_tasks_until_it_is_upgraded(
     world.settle();
     // The node gets the task that every node has. The other tasks already run elsewhere.
     assert_eq!(world.spread()[2], 1);
+}
+
+#[test]
+fn facts_about_a_container_hold_back_no_status() {
+    let mut world = World::new(1);
+    world.create(1, spec("web", 1));
+    world.settle();
+    let task = world.members().remove(0);
+    let mut plain = observed(&task, TaskState::Running);
+    plain.container = Some(ContainerStatus::default());
+    let mut status = plain.clone();
+    status.container = Some(ContainerStatus {
+        memory_kill: Some(Timestamp(1)),
+        ..ContainerStatus::default().with_closed(&[80])
+    });
+    let first = Cluster {
+        schema: 1,
+        ..cluster()
+    };
+    let old = State::restore(Version(1), Some(first), vec![], vec![], vec![], vec![]);
+    let waits = |status: &TaskStatus| {
+        let report = Command::ReportTask {
+            id: task.id.clone(),
+            by: task.node.clone(),
+            status: Box::new(status.clone()),
+        };
+        is_early(&old, FEATURES, Asked::Command(&report))
+    };
+    assert!(waits(&status) && !waits(&plain));
+    assert_eq!(without_early_facts(&old, &status), plain);
+    assert_eq!(without_early_facts(&world.state, &status), status);
 }

@@ -106,11 +106,12 @@ fn commands_of(
             tracing::warn!(node = %id, task = %task_id, "ignored a node's report about a task of another node");
             continue;
         }
-        if task.status != *status && status.state >= task.status.state {
+        let status = schema::without_early_facts(state, status);
+        if task.status != status && status.state >= task.status.state {
             commands.push(Command::ReportTask {
                 id: task_id.clone(),
                 by: Some(id.clone()),
-                status: Box::new(status.clone()),
+                status: Box::new(status),
             });
         }
     }

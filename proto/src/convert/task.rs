@@ -1,8 +1,8 @@
 //! Converts tasks.
 
 use swarmlet_core::model::{
-    ContainerStatus, Draining, NodeId, RestartHistory, ServiceId, Shared, Task, TaskId, TaskPort,
-    TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    ContainerStatus, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared, Task, TaskId,
+    TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 use super::field::{
@@ -104,15 +104,18 @@ record!(ContainerStatus {
     address,
     ejected,
     listening,
-    unbound
+    unbound,
+    probed;
+    memory_kill = memory_kill_ms
 });
+record!(Probed { closed, sockets });
 record!(TaskPort {
     target,
     host,
     protocol,
     mode
 });
-nested!(ContainerStatus, TaskPort);
+nested!(ContainerStatus, Probed, TaskPort);
 record!(Draining { version; since = since_ms });
 record!(RestartHistory {
     failures, attempts; window_start = window_start_ms, not_before = not_before_ms

@@ -2771,6 +2771,22 @@ pub struct ContainerStatus {
     /// Targets of published UDP ports that its programs have not bound yet.
     #[prost(uint32, repeated, tag = "401")]
     pub unbound: ::prost::alloc::vec::Vec<u32>,
+    /// Absent if the node has not connected to the published TCP ports.
+    #[prost(message, optional, tag = "6")]
+    pub probed: ::core::option::Option<Probed>,
+    /// When the node last noticed that a process was killed for lack of memory.
+    #[prost(uint64, optional, tag = "7")]
+    pub memory_kill_ms: ::core::option::Option<u64>,
+}
+/// The result of a node's connects to the targets of a task's published TCP ports.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Probed {
+    /// The targets that accept no connections. All others answer.
+    #[prost(uint32, repeated, tag = "1")]
+    pub closed: ::prost::alloc::vec::Vec<u32>,
+    /// Where the task listens: addresses with ports, as text.
+    #[prost(string, repeated, tag = "2")]
+    pub sockets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskPort {

@@ -179,6 +179,9 @@ fn service() -> impl Strategy<Value = Service> {
 }
 
 fn task_status() -> impl Strategy<Value = TaskStatus> {
+    let socket = any::<(IpAddr, u16)>().prop_map(Into::into);
+    let probed = (vec(any::<u16>(), 0..3), vec(socket, 0..3))
+        .prop_map(|(closed, sockets)| Probed { closed, sockets });
     let container = (
         text(),
         any::<u32>(),
@@ -189,16 +192,22 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
             vec(any::<u16>(), 0..3),
             vec(any::<u16>(), 0..3),
         ),
+        option::of(probed),
+        option::of(timestamp()),
     )
         .prop_map(
-            |(id, pid, exit_code, address, (ejected, listening, unbound))| ContainerStatus {
-                id,
-                pid,
-                exit_code,
-                address,
-                ejected,
-                listening,
-                unbound,
+            |(id, pid, exit_code, address, (ejected, listening, unbound), probed, memory_kill)| {
+                ContainerStatus {
+                    id,
+                    pid,
+                    exit_code,
+                    address,
+                    ejected,
+                    listening,
+                    unbound,
+                    probed,
+                    memory_kill,
+                }
             },
         );
     let port = (any::<u16>(), any::<u16>(), protocol(), port_mode()).prop_map(

@@ -137,6 +137,8 @@ impl Entry {
             ejected,
             listening,
             unbound,
+            probed: None,
+            memory_kill: None,
         });
         self.status.ports.clone_from(&container.ports);
         if !self.is_leaving() {
