@@ -11,6 +11,7 @@ pub(crate) mod feed;
 mod leader_probe;
 mod session;
 mod told;
+mod withheld;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -23,6 +23,7 @@ use swarmlet_proto::v1::manager_message::Kind as To;
 use super::collector::Collector;
 use super::feed::Feed;
 use super::told::{Told, removed};
+use super::withheld::Withheld;
 use super::{Place, Sessions};
 use crate::clock;
 use crate::current::catch_up;
@@ -206,6 +207,7 @@ impl Session {
         inbound: &mut Streaming<v1::AgentMessage>,
         speaker: Speaker,
     ) -> Result<(), Status> {
+        let mut withheld = Withheld::default();
         while let Some(message) = inbound.message().await? {
             let mut report = NodeReport {
                 speaker: Some(speaker),
@@ -215,6 +217,7 @@ impl Session {
                 Some(From::Heartbeat(beat)) => {
                     report.clock_ahead_ms = node_report::ahead_ms(beat.sent_at_ms, clock::now());
                     report.host = beat.host;
+                    report.statuses = withheld.due(&self.raft.state());
                 }
                 Some(From::Cpu(cpu)) => {
                     report.cpu = Some(node_report::cpu(&self.raft.state(), &self.node, cpu));
@@ -235,6 +238,7 @@ impl Session {
                             .task(id)
                             .is_some_and(|task| task.node.as_ref() == Some(&self.node))
                     });
+                    withheld.note(&state, &report.statuses);
                 }
                 Some(From::Table(table)) => {
                     let mut table = node_report::table(&self.reader, table);
