@@ -34,7 +34,7 @@ impl Readings {
             let (_, started) = process(container.pid)?;
             let used = match runtime {
                 RuntimeKind::Docker => group(&container, |path| read_to_string(path).ok())?,
-                RuntimeKind::Process => family(container.pid),
+                RuntimeKind::Process => family_use(container.pid),
             };
             let at = clock_gettime(ClockId::Boottime).try_into().ok()?;
             Some((task, Reading { at, started, used }))
@@ -94,12 +94,18 @@ fn group(container: &ContainerStatus, read: impl Fn(&str) -> Option<String>) -> 
 }
 
 /// The CPU time of a process and its descendants.
-fn family(pid: u32) -> Duration {
-    let (mut waiting, mut sum) = (vec![pid], Duration::ZERO);
+fn family_use(pid: u32) -> Duration {
+    // A process that has ended meanwhile is counted for its parent next time.
+    let processes = family(pid).into_iter().filter_map(process);
+    processes.map(|(used, _)| used).sum()
+}
+
+/// A process and its descendants. This blocks.
+pub(crate) fn family(pid: u32) -> Vec<u32> {
+    let (mut waiting, mut found) = (vec![pid], Vec::new());
     for _ in 0..MAX_PROCESSES {
         let Some(pid) = waiting.pop() else { break };
-        // A process that has ended meanwhile is counted for its parent next time.
-        sum += process(pid).map(|(used, _)| used).unwrap_or_default();
+        found.push(pid);
         for thread in read_dir(format!("/proc/{pid}/task"))
             .into_iter()
             .flatten()
@@ -109,7 +115,7 @@ fn family(pid: u32) -> Duration {
             waiting.extend(children.split_whitespace().flat_map(str::parse::<u32>));
         }
     }
-    sum
+    found
 }
 
 /// The CPU time of a process and of its children that have ended, and its start. See proc_pid_stat(5).
@@ -191,7 +197,7 @@ mod tests {
             .unwrap()
             .read_exact(&mut [0])
             .unwrap();
-        let (own, all) = (process(parent.id()).unwrap().0, family(parent.id()));
+        let (own, all) = (process(parent.id()).unwrap().0, family_use(parent.id()));
         parent.wait().unwrap();
         assert!(all > own, "{all:?}");
     }

@@ -556,3 +556,42 @@ async fn as_root_limits_hold_in_control_groups() {
         assert!(!left.exists(), "{} is left", left.display());
     }
 }
+
+#[tokio::test]
+async fn as_root_a_kill_for_memory_is_no_exit() {
+    assert!(
+        may_limit(),
+        "this test needs control groups: run it as root"
+    );
+    let setup = Setup::new();
+    let limited = |number, script: &str| {
+        let container = ContainerSpec {
+            image: "/bin/sh".to_owned(),
+            args: vec!["-c".to_owned(), script.to_owned()],
+            ..ContainerSpec::default()
+        };
+        let mut task = with_container(number, container);
+        task.spec.resources.limits.memory_bytes = 16 << 20;
+        task
+    };
+    let hungry = "dd if=/dev/zero of=/dev/null bs=256M count=1";
+    let child = limited(8, &format!("{hungry}; sleep 4; exit 137"));
+    let itself = limited(9, &format!("exec {hungry}"));
+    let mut events = setup.runtime.events(&setup.scope);
+    setup.start(&child).await;
+    let changed = Some(RuntimeEvent::Changed(child.id.clone()));
+    let told = async { while events.next().await != changed {} };
+    timeout(LIMIT, told).await.unwrap();
+    let found = setup.inspect(&child).await.unwrap();
+    assert!(
+        found.is_running() && found.last_memory_kill > 0,
+        "{found:?}"
+    );
+    setup.start(&itself).await;
+    for (task, reason) in [(&child, None), (&itself, Some("out of memory".to_owned()))] {
+        setup.end(task).await;
+        let found = setup.inspect(task).await.unwrap();
+        assert_eq!(found.state, ContainerState::Exited { code: 137, reason });
+        assert!(found.last_memory_kill > 0);
+    }
+}

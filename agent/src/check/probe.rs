@@ -1,5 +1,6 @@
 //! Sends a single health probe.
 
+use std::io;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -13,21 +14,15 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Sends one probe. The error briefly says what was requested and what came back. A port that expects a PROXY header
-/// gets one without a client address, because the node itself checks.
+/// Sends one probe. The error briefly says what was requested and what came back.
 pub(super) async fn ask(
     address: SocketAddr,
     check: &Check,
     proxy_protocol: Option<ProxyProtocol>,
 ) -> Result<(), String> {
     let asked = async {
-        let mut stream = TcpStream::connect(address)
-            .await
-            .map_err(|error| describe(&error))?;
-        if let Some(version) = proxy_protocol {
-            let told = stream.write_all(own_header(version)).await;
-            told.map_err(|error| describe(&error))?;
-        }
+        let stream = connect(address, proxy_protocol).await;
+        let stream = stream.map_err(|error| describe(&error))?;
         match &check.probe {
             Probe::Tcp { .. } => Ok(()),
             Probe::Http { path, .. } => get(stream, &check.timing.host(), path).await,
@@ -40,6 +35,19 @@ pub(super) async fn ask(
     result.map_err(|reason| format!("check {}: {reason}", check.probe))
 }
 
+/// Connects to a task. A port that expects a PROXY header gets one without a client address, because the node itself
+/// is the client.
+pub(crate) async fn connect(
+    address: SocketAddr,
+    proxy_protocol: Option<ProxyProtocol>,
+) -> io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(address).await?;
+    if let Some(version) = proxy_protocol {
+        stream.write_all(own_header(version)).await?;
+    }
+    Ok(stream)
+}
+
 /// Returns the header UNKNOWN (version 1) or LOCAL (version 2) of HAProxy's proxy-protocol.txt.
 fn own_header(version: ProxyProtocol) -> &'static [u8] {
     match version {
@@ -49,7 +57,7 @@ fn own_header(version: ProxyProtocol) -> &'static [u8] {
 }
 
 /// Formats the kind of an error, without the system's error number.
-fn describe(error: &std::io::Error) -> String {
+fn describe(error: &io::Error) -> String {
     error.kind().to_string()
 }
 

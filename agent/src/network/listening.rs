@@ -1,18 +1,21 @@
 //! Finds the TCP ports on which a container accepts connections, and notices when it binds its published UDP ports.
 //!
-//! Other nodes refuse connections to all other ports, so that a script that waits for a port works.
+//! Other nodes refuse connections to all other ports, so that a script that waits for a port works. [`super::reach`]
+//! decides from the same sockets when to connect to the published TCP ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use swarmlet_core::model::{ContainerStatus, TaskId};
+use swarmlet_core::model::{ContainerStatus, Probed, TaskId};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use super::sockets::{self, Sockets};
+use super::pace::Pace;
+use super::reach::{Prober, Target};
+use super::sockets::{self, Socket, Sockets};
 use crate::alarm::{Alarm, Duty};
 
 /// A task reports no more ports. With more, all ports count as open.
@@ -40,30 +43,40 @@ const FIRST_EPHEMERAL: u16 = 32_768;
 /// How long such a port must be open before it is reported.
 const EPHEMERAL_AFTER: Duration = Duration::from_secs(10);
 
-/// Shortest and longest time between two reports. Each report goes through the managers' log to every node, so a
-/// program that opens and closes ports all the time is reported ever more rarely.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The interval for a task in the host's network whose ports answer. Each read lists the sockets of all such tasks.
+const HOST_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The ports of a container have changed.
+/// What is known about the ports of a container. All of it is in one report, which costs one entry in the managers' log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listening {
     pub(crate) task: TaskId,
     /// A report about an earlier container is ignored.
     pub(crate) container: String,
     pub(crate) ports: Vec<u16>,
+    /// The published UDP ports that it has not bound yet.
     pub(crate) unbound: Vec<u16>,
+    pub(crate) probed: Option<Probed>,
 }
 
 /// A container whose ports are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Subject {
-    pub(crate) task: TaskId,
-    pub(crate) container: String,
     pub(crate) pid: u32,
-    /// The ports that were reported last.
-    pub(crate) ports: Vec<u16>,
-    /// The published UDP ports that it has not bound yet.
-    pub(crate) unbound: Vec<u16>,
+    pub(crate) place: Place,
+    pub(crate) targets: Vec<Target>,
+    /// What was reported last.
+    pub(crate) known: Listening,
+}
+
+/// Where the sockets of a container are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// In networks of the cluster, where other containers need to know all its open ports.
+    Network,
+    /// In a network of the engine.
+    Bridge,
+    /// Among those of the host.
+    Host,
 }
 
 /// Reads a container's ports until it is dropped.
@@ -71,21 +84,24 @@ pub(crate) struct Subject {
 pub(crate) struct Listener {
     container: String,
     pid: u32,
+    targets: Vec<Target>,
     ends: AbortHandle,
 }
 
 impl Listener {
     pub(crate) fn spawn(subject: Subject, reports: mpsc::Sender<Listening>) -> Self {
         Self {
-            container: subject.container.clone(),
+            container: subject.known.container.clone(),
             pid: subject.pid,
+            targets: subject.targets.clone(),
             ends: tokio::spawn(run(subject, reports)).abort_handle(),
         }
     }
 
-    /// Whether it reads this run of the container.
+    /// Whether it reads this run of the container, at its current address.
     pub(crate) fn reads(&self, subject: &Subject) -> bool {
-        (&self.container, self.pid) == (&subject.container, subject.pid)
+        (&self.container, self.pid) == (&subject.known.container, subject.pid)
+            && self.targets == subject.targets
     }
 }
 
@@ -96,61 +112,92 @@ impl Drop for Listener {
 }
 
 async fn run(subject: Subject, reports: mpsc::Sender<Listening>) {
-    let pid = subject.pid;
-    let process = PathBuf::from(format!("/proc/{pid}"));
+    let process = PathBuf::from(format!("/proc/{}", subject.pid));
     let is_visible = process.exists();
     if !is_visible {
         // Either the container has ended, and the worker soon drops this listener, or the engine's processes are in
         // another PID namespace.
         sleep(FORGET_AFTER).await;
     }
-    let mut sockets = open(pid).await;
+    let mut sockets = open(&subject).await;
     let alarm = Alarm::new(Duty::ReadPorts);
-    let mut history = History::new(subject.ports, Instant::now());
-    let (mut unbound, started) = (subject.unbound, Instant::now());
+    let started = Instant::now();
+    let mut known = subject.known.clone();
+    let mut history = History::new(known.ports.clone(), started);
+    let mut prober = Prober::new(&subject.targets, known.probed.clone(), started);
     loop {
-        let awaited = unbound.len();
-        if awaited > 0 {
-            match sockets::bound_udp(pid).await {
-                Ok(bound) if started.elapsed() < UDP_PATIENCE => {
-                    unbound.retain(|port| !bound.contains(port));
-                }
-                Ok(_) | Err(_) => unbound.clear(),
-            }
-        }
+        let before = known.clone();
+        await_udp(subject.pid, &mut known.unbound, started).await;
         let read = match &sockets {
-            Ok(sockets) => sockets.ports(),
+            Ok(sockets) => sockets.listening(),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
         };
+        if let Some(probed) = probe(&mut prober, &subject, read.as_deref().ok()).await {
+            known.probed = Some(probed);
+        }
         // The ports of a container that has ended say nothing. The worker learns of the end from the runtime.
         if is_visible && !process.exists() {
             return;
         }
-        let ports = alarm.note(read);
-        let ports = ports.unwrap_or_else(|| BTreeSet::from([ContainerStatus::ALL_PORTS]));
-        history.see(&ports, Instant::now());
-        let changed = history.report(Instant::now());
-        if changed.is_some() || unbound.len() < awaited {
-            let report = Listening {
-                task: subject.task.clone(),
-                container: subject.container.clone(),
-                ports: changed.unwrap_or_else(|| history.reported.clone()),
-                unbound: unbound.clone(),
-            };
-            if reports.send(report).await.is_err() {
-                return;
+        if subject.place == Place::Network {
+            let ports = alarm.note(read).map(|read| sockets::open_ports(&read));
+            let ports = ports.unwrap_or_else(|| BTreeSet::from([ContainerStatus::ALL_PORTS]));
+            history.see(&ports, Instant::now());
+            if let Some(ports) = history.report(Instant::now()) {
+                known.ports = ports;
             }
         }
-        sleep(history.interval(Instant::now())).await;
+        if known != before && reports.send(known.clone()).await.is_err() {
+            return;
+        }
+        sleep(match subject.place {
+            Place::Host if !prober.is_waiting() => HOST_INTERVAL,
+            Place::Bridge if !prober.is_waiting() => RARELY,
+            _ => history.interval(Instant::now()),
+        })
+        .await;
         // The cause may pass, such as a lack of descriptors.
         if is_visible && sockets.is_err() {
-            sockets = open(pid).await;
+            sockets = open(&subject).await;
         }
     }
 }
 
-async fn open(pid: u32) -> io::Result<Sockets> {
-    spawn_blocking(move || Sockets::of(pid)).await?
+async fn open(subject: &Subject) -> io::Result<Sockets> {
+    let pid = subject.pid;
+    match subject.place {
+        Place::Host => Sockets::of_host(),
+        Place::Network | Place::Bridge => spawn_blocking(move || Sockets::of(pid)).await?,
+    }
+}
+
+/// Removes the UDP ports that the container has bound by now.
+async fn await_udp(pid: u32, unbound: &mut Vec<u16>, started: Instant) {
+    if unbound.is_empty() {
+        return;
+    }
+    match sockets::bound_udp(pid).await {
+        Ok(bound) if started.elapsed() < UDP_PATIENCE => {
+            unbound.retain(|port| !bound.contains(port));
+        }
+        Ok(_) | Err(_) => unbound.clear(),
+    }
+}
+
+/// Tries the published TCP ports. Returns the result if it must be reported.
+async fn probe(prober: &mut Prober, subject: &Subject, read: Option<&[Socket]>) -> Option<Probed> {
+    let listed: Vec<_> = read.into_iter().flatten().map(|one| one.address).collect();
+    prober.connect(&listed).await;
+    let own = match read.filter(|_| prober.wants_sockets(Instant::now())) {
+        None => None,
+        Some(all) if subject.place == Place::Host => {
+            let (pid, all) = (subject.pid, all.to_vec());
+            let search = spawn_blocking(move || sockets::held_by(pid, &all));
+            search.await.ok()
+        }
+        Some(_) => Some(listed),
+    };
+    prober.report(own, Instant::now())
 }
 
 /// Decides which ports are reported, and when.
@@ -159,9 +206,7 @@ struct History {
     /// When each port was seen for the first and for the last time.
     seen: BTreeMap<u16, (Instant, Instant)>,
     reported: Vec<u16>,
-    reported_at: Option<Instant>,
-    /// The shortest time until the next report.
-    pause: Duration,
+    pace: Pace,
     /// When the container was started or the ports have changed.
     changed_at: Instant,
 }
@@ -174,8 +219,7 @@ impl History {
         Self {
             seen: listed.map(|port| (port, (now, now))).collect(),
             reported,
-            reported_at: None,
-            pause: PAUSE.0,
+            pace: Pace::default(),
             changed_at: now,
         }
     }
@@ -208,16 +252,10 @@ impl History {
     /// The ports, if they must be reported now.
     fn report(&mut self, now: Instant) -> Option<Vec<u16>> {
         let ports = self.ports();
-        let since = self.reported_at.map(|at| now.duration_since(at));
-        if ports == self.reported || since.is_some_and(|since| since < self.pause) {
+        if ports == self.reported || !self.pace.admits(now) {
             return None;
         }
-        self.pause = match since {
-            Some(since) if since < self.pause * 2 => (self.pause * 2).min(PAUSE.1),
-            _ => PAUSE.0,
-        };
         self.reported.clone_from(&ports);
-        self.reported_at = Some(now);
         self.changed_at = now;
         Some(ports)
     }

@@ -5,6 +5,8 @@
 //! containers this node has and how the others are reached.
 
 pub(crate) mod listening;
+mod pace;
+pub(crate) mod reach;
 mod sockets;
 pub(crate) mod uplink;
 

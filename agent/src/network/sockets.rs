@@ -5,9 +5,9 @@
 //! container's network namespace.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{File, read_dir, read_link};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::thread;
 
@@ -15,6 +15,8 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with,
 };
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use crate::task_use;
 
 // linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h, net/tcp_states.h
 const HEADER_LEN: usize = 16;
@@ -31,6 +33,16 @@ const TCP_LISTEN: u32 = 10;
 
 /// The kernel sends at most this much at a time.
 const ANSWER_LEN: usize = 32 * 1024;
+
+/// Limits the search for a task's sockets. Programs open their listening sockets first.
+const MAX_DESCRIPTORS: usize = 256;
+
+/// A listening TCP socket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Socket {
+    pub(super) address: SocketAddr,
+    inode: u32,
+}
 
 /// The listening sockets in the network namespace of a process.
 #[derive(Debug)]
@@ -50,44 +62,73 @@ impl Sockets {
         // opened.
         let opened = thread::Builder::new().spawn(move || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-            let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-            let protocol = Some(netlink::SOCK_DIAG);
-            Ok(socket_with(
-                AddressFamily::NETLINK,
-                SocketType::DGRAM,
-                flags,
-                protocol,
-            )?)
+            Self::of_host()
         })?;
         let opened = opened.join();
-        let netlink = opened.unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))?;
-        Ok(Self { netlink })
+        opened.unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
     }
 
-    /// The ports on which the container listens, except on loopback addresses.
+    /// Opens the namespace of this thread, which needs no privilege.
     ///
     /// # Errors
     ///
     /// If the kernel does not support the query.
-    pub(super) fn ports(&self) -> io::Result<BTreeSet<u16>> {
-        let mut ports = BTreeSet::new();
-        for family in [AF_INET, AF_INET6] {
-            self.list(family, &mut ports)?;
-        }
-        Ok(ports)
+    pub(super) fn of_host() -> io::Result<Self> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let protocol = Some(netlink::SOCK_DIAG);
+        let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, protocol)?;
+        Ok(Self { netlink })
     }
 
-    fn list(&self, family: u8, ports: &mut BTreeSet<u16>) -> io::Result<()> {
+    /// All listening sockets of the namespace.
+    ///
+    /// # Errors
+    ///
+    /// If the kernel does not support the query.
+    pub(super) fn listening(&self) -> io::Result<Vec<Socket>> {
+        let mut sockets = Vec::new();
+        for family in [AF_INET, AF_INET6] {
+            self.list(family, &mut sockets)?;
+        }
+        Ok(sockets)
+    }
+
+    fn list(&self, family: u8, sockets: &mut Vec<Socket>) -> io::Result<()> {
         send(&self.netlink, &request(family), SendFlags::empty())?;
         let mut answer = vec![0; ANSWER_LEN];
         loop {
             // The kernel answers before `send` and `recv` return, so this never waits.
             let (len, _) = recv(&self.netlink, &mut answer[..], RecvFlags::empty())?;
-            if read(&answer[..len], ports)? {
+            if read(&answer[..len], sockets)? {
                 return Ok(());
             }
         }
     }
+}
+
+/// The ports that other hosts and containers can reach.
+pub(super) fn open_ports(sockets: &[Socket]) -> BTreeSet<u16> {
+    let addresses = sockets.iter().map(|socket| socket.address);
+    let reachable = addresses.filter(|address| !address.ip().is_loopback());
+    reachable.map(|address| address.port()).collect()
+}
+
+/// The addresses of those sockets that a process or one of its descendants has open. This blocks.
+pub(super) fn held_by(pid: u32, sockets: &[Socket]) -> Vec<SocketAddr> {
+    let inode = |link: &str| {
+        link.strip_prefix("socket:[")?
+            .strip_suffix(']')?
+            .parse()
+            .ok()
+    };
+    let inodes: BTreeSet<u32> = task_use::family(pid)
+        .into_iter()
+        .filter_map(|pid| read_dir(format!("/proc/{pid}/fd")).ok())
+        .flat_map(|descriptors| descriptors.flatten().take(MAX_DESCRIPTORS))
+        .filter_map(|descriptor| inode(read_link(descriptor.path()).ok()?.to_str()?))
+        .collect();
+    let held = sockets.iter().filter(|one| inodes.contains(&one.inode));
+    held.map(|socket| socket.address).collect()
 }
 
 /// The UDP ports that the container of a process has bound, except on loopback addresses. They are read from `/proc`,
@@ -135,8 +176,8 @@ fn request(family: u8) -> Vec<u8> {
     bytes
 }
 
-/// Adds the ports of an answer. Returns whether it was the last answer.
-fn read(mut answer: &[u8], ports: &mut BTreeSet<u16>) -> io::Result<bool> {
+/// Adds the sockets of an answer. Returns whether it was the last answer.
+fn read(mut answer: &[u8], sockets: &mut Vec<Socket>) -> io::Result<bool> {
     let short = || io::Error::from(io::ErrorKind::UnexpectedEof);
     while !answer.is_empty() {
         let header = answer.first_chunk::<HEADER_LEN>().ok_or_else(short)?;
@@ -149,12 +190,7 @@ fn read(mut answer: &[u8], ports: &mut BTreeSet<u16>) -> io::Result<bool> {
                 let code = body.first_chunk().ok_or_else(short)?;
                 return Err(io::Error::from_raw_os_error(-i32::from_ne_bytes(*code)));
             }
-            _ => {
-                let (address, port) = local(body).ok_or_else(short)?;
-                if !address.is_loopback() {
-                    ports.insert(port);
-                }
-            }
+            _ => sockets.push(socket(body).ok_or_else(short)?),
         }
         // Messages begin at multiples of four bytes.
         answer = answer.get(len.next_multiple_of(4)..).unwrap_or_default();
@@ -162,15 +198,18 @@ fn read(mut answer: &[u8], ports: &mut BTreeSet<u16>) -> io::Result<bool> {
     Ok(false)
 }
 
-/// The local address in an `inet_diag_msg`.
-fn local(message: &[u8]) -> Option<(IpAddr, u16)> {
+/// Reads an `inet_diag_msg`.
+fn socket(message: &[u8]) -> Option<Socket> {
     let port = u16::from_be_bytes(*message.get(4..)?.first_chunk()?);
     let address: [u8; 16] = *message.get(8..)?.first_chunk()?;
     let address = match *message.first()? {
         AF_INET => Ipv4Addr::from(*address.first_chunk()?).into(),
         _ => Ipv6Addr::from(address).to_canonical(),
     };
-    Some((address, port))
+    Some(Socket {
+        address: SocketAddr::new(address, port),
+        inode: u32::from_ne_bytes(*message.get(68..)?.first_chunk()?),
+    })
 }
 
 #[cfg(test)]
@@ -185,26 +224,26 @@ mod tests {
         let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
         let [any, any6, loopback] = [open("0.0.0.0:0"), open("[::]:0"), open("127.0.0.1:0")];
         // This process's own namespace: only root may enter others.
-        let netlink = socket_with(
-            AddressFamily::NETLINK,
-            SocketType::DGRAM,
-            SocketFlags::NONBLOCK,
-            Some(netlink::SOCK_DIAG),
-        );
-        let netlink = netlink.unwrap();
-        let ports = Sockets { netlink }.ports().unwrap();
+        let sockets = Sockets::of_host().unwrap().listening().unwrap();
+        let ports = open_ports(&sockets);
         assert!(ports.contains(&port(&any)) && ports.contains(&port(&any6)));
         assert!(!ports.contains(&port(&loopback)), "{ports:?}");
+        let own = held_by(std::process::id(), &sockets);
+        assert!(own.contains(&loopback.local_addr().unwrap()), "{own:?}");
+        assert_eq!(held_by(u32::MAX, &sockets), []);
     }
 
     #[test]
     fn a_cut_off_answer_is_an_error() {
         let mut message = request(AF_INET);
-        let mut ports = BTreeSet::new();
-        assert!(!read(&message, &mut ports).unwrap());
+        // An answer is 16 bytes longer than a request.
+        message.extend([0; 16]);
+        message[..4].copy_from_slice(&(REQUEST_LEN + 16).to_ne_bytes());
+        let mut sockets = Vec::new();
+        assert!(!read(&message, &mut sockets).unwrap());
         message.pop();
-        assert!(read(&message, &mut ports).is_err());
-        assert!(read(&message[..7], &mut ports).is_err());
+        assert!(read(&message, &mut sockets).is_err());
+        assert!(read(&message[..7], &mut sockets).is_err());
     }
 
     #[tokio::test]

@@ -10,6 +10,7 @@ pub mod exec;
 mod exits;
 mod generic;
 pub mod log;
+mod memory;
 mod open;
 pub(crate) mod placeholder;
 pub mod plain_files;
@@ -221,6 +222,9 @@ pub struct Container {
     pub state: ContainerState,
     /// The last result of the runtime's own health check, if the check fails.
     pub failing: Option<String>,
+    /// Grows each time the kernel kills one of its processes for lack of memory. Zero if no kill is known, and one if
+    /// the runtime knows only that there was a kill.
+    pub last_memory_kill: u64,
 }
 
 /// The state of a container.

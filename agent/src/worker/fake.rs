@@ -230,12 +230,14 @@ fn container(task: &TaskId, ports: &[TaskPort], state: ContainerState) -> Contai
         task: task.clone(),
         task_name: "ng.1".to_owned(),
         id: format!("container-{task}"),
-        pid: 42,
+        // Without a process, the worker reads no sockets and connects to no port.
+        pid: 0,
         address: Some("172.17.0.2".parse().unwrap()),
         ports: ports.to_vec(),
         host_address: (!ports.is_empty()).then(|| "127.0.0.1".parse().unwrap()),
         state,
         failing: None,
+        last_memory_kill: 0,
     }
 }
 

@@ -16,6 +16,7 @@
 //!   successor wait.
 //! - *Health checks by the node* are made by `agent/src/check` and counted by `core::check`. `task_state/follow.rs`
 //!   defines their effect on the task.
+//! - *Published ports* are tried by `agent/src/network/reach.rs`. A closed port is reported, and changes nothing else.
 
 mod assign;
 mod events;
@@ -97,7 +98,7 @@ pub(crate) struct Worker {
     /// The health checks that this node runs.
     checkers: BTreeMap<TaskId, Checker>,
     reports: (mpsc::Sender<Report>, mpsc::Receiver<Report>),
-    /// The containers with networks whose open ports are read.
+    /// The containers with networks or published ports whose open ports are read.
     listeners: BTreeMap<TaskId, Listener>,
     listening: (mpsc::Sender<Listening>, mpsc::Receiver<Listening>),
     slots: Arc<Semaphore>,

@@ -67,7 +67,7 @@ impl Worker {
                 }
             }
         }
-        match entry.to_read() {
+        match entry.to_read(self.scope.advertise) {
             None => drop(self.listeners.remove(id)),
             Some(subject) => {
                 let known = self.listeners.get(id);

@@ -194,7 +194,7 @@ async fn a_task_is_prepared_then_started() {
     let status = setup.reaches(1, TaskState::Running).await;
     assert_eq!(setup.runtime.calls(), ["prepare 1", "start 1"]);
     let container = status.container.unwrap();
-    assert_eq!((container.pid, container.exit_code), (42, None));
+    assert_eq!((container.pid, container.exit_code), (0, None));
 }
 
 #[tokio::test(start_paused = true)]

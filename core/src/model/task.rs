@@ -316,6 +316,9 @@ impl ContainerStatus {
 
     /// The text for a [`memory_kill`](Self::memory_kill).
     pub const MEMORY_KILL: &str = "a process was killed for memory";
+
+    /// The reason of an exit that such a kill has caused.
+    pub const OUT_OF_MEMORY: &str = "out of memory";
 }
 
 /// A port of a running task, with the address at which other nodes reach it.

@@ -153,6 +153,14 @@ pub(super) fn read(runtime: &DockerRuntime, event: &EventMessage) -> Option<Runt
     let actor = event.actor.as_ref()?;
     let container = actor.id.as_ref()?;
     let task = TaskId::parse(actor.attributes.as_ref()?.get(label::TASK)?).ok()?;
+    match event.action.as_deref() {
+        Some("oom") => {
+            let at_ns = event.time_nano.and_then(|at_ns| u64::try_from(at_ns).ok());
+            runtime.kills.note(container, at_ns.unwrap_or(1));
+        }
+        Some("destroy") => runtime.kills.forget(container),
+        _ => {}
+    }
     runtime.cache.forget(container);
     let known = runtime.identities.of(&task);
     if known.is_some_and(|known| known != *container) {

@@ -105,6 +105,9 @@ impl DockerRuntime {
                 let Some(mut container) = container else {
                     return Ok(None);
                 };
+                if let Some(state) = &found.state {
+                    self.kills.complete(&mut container, state);
+                }
                 if let ContainerState::Exited { code, .. } = container.state
                     && self.was_interrupted(&found, run).await?
                 {

@@ -14,6 +14,7 @@ mod files;
 mod identity;
 mod image;
 mod inspect;
+mod kills;
 mod log;
 mod login;
 mod mounts;
@@ -48,6 +49,7 @@ use self::cache::Cache;
 use self::creations::Creations;
 use self::identity::Identities;
 use self::inspect::Inspections;
+use self::kills::Kills;
 use self::pulls::Pulls;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
@@ -90,6 +92,7 @@ pub struct DockerRuntime {
     host: String,
     exits: Exits,
     identities: Identities,
+    kills: Kills,
     cache: Cache,
     inspections: Inspections,
     creations: Creations,
@@ -122,6 +125,7 @@ impl DockerRuntime {
             host: host.to_owned(),
             exits: Exits::default(),
             identities: Identities::default(),
+            kills: Kills::default(),
             cache: Cache::default(),
             inspections: Inspections::default(),
             creations: Creations::default(),

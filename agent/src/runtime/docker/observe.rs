@@ -15,7 +15,7 @@ use crate::runtime::{Container, ContainerState, Health};
 /// through the managers' log.
 const MOST_OUTPUT: usize = 200;
 
-/// Converts a container; `None` if it belongs to no task.
+/// Converts a container; `None` if it belongs to no task. Kills for memory are added by [`super::kills`].
 ///
 /// # Errors
 /// The name of a required field that is missing.
@@ -48,6 +48,7 @@ pub(super) fn container(
         host_address: found.host_config.as_ref().and_then(host_address),
         state: container_state(state)?,
         failing: failing(state),
+        last_memory_kill: 0,
     }))
 }
 
@@ -64,19 +65,12 @@ fn container_state(state: &EngineState) -> Result<ContainerState, &'static str> 
                     .exit_code
                     .and_then(|code| i32::try_from(code).ok())
                     .unwrap_or(-1),
-                reason: reason(state),
+                reason: state.error.clone().filter(|error| !error.is_empty()),
             }
         }
         Some(Status::PAUSED) => ContainerState::Paused,
         Some(Status::RUNNING | Status::STOPPING) => ContainerState::Running(health(state)),
     })
-}
-
-fn reason(state: &EngineState) -> Option<String> {
-    if state.oom_killed == Some(true) {
-        return Some("out of memory".to_owned());
-    }
-    state.error.clone().filter(|error| !error.is_empty())
 }
 
 fn health(state: &EngineState) -> Health {
@@ -233,18 +227,6 @@ mod tests {
         assert_eq!(
             container_state(&unhealthy),
             Ok(ContainerState::Running(Health::Unhealthy))
-        );
-        let killed = EngineState {
-            exit_code: Some(137),
-            oom_killed: Some(true),
-            ..state(Status::EXITED)
-        };
-        assert_eq!(
-            container_state(&killed),
-            Ok(ContainerState::Exited {
-                code: 137,
-                reason: Some("out of memory".to_owned())
-            })
         );
         assert!(container_state(&EngineState::default()).is_err());
     }

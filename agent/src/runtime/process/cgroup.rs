@@ -24,6 +24,10 @@ const PARENT: &str = "swarmlet";
 const TRIES: u32 = 25;
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// Interval for reading [`memory_kills`]. The two versions of control groups announce a kill in different ways, and a
+/// read takes microseconds.
+pub(super) const KILLS_POLL: Duration = Duration::from_millis(500);
+
 /// Creates the groups of a task with its limits. Creates none if the task has no limits.
 ///
 /// # Errors
@@ -54,6 +58,16 @@ pub(super) fn enter(groups: &[PathBuf]) -> io::Result<()> {
     groups
         .iter()
         .try_for_each(|group| write(&group.join("cgroup.procs"), "0"))
+}
+
+/// How many processes of the groups the kernel has killed for lack of memory; `None` if no group limits memory.
+pub(super) fn memory_kills(groups: &[PathBuf]) -> Option<u64> {
+    // The files of version 2 and version 1.
+    let files = ["memory.events", "memory.oom_control"];
+    let mut paths = groups.iter().flat_map(|it| files.map(|file| it.join(file)));
+    let text = paths.find_map(|path| fs::read_to_string(path).ok())?;
+    let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
+    count?.parse().ok()
 }
 
 /// Removes groups that are no longer in use.
@@ -159,6 +173,20 @@ fn within(path: &Path, error: &io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kills_are_counted_in_both_versions() {
+        let kills = |file, text| {
+            let dir = tempfile::tempdir().unwrap();
+            fs::write(dir.path().join(file), text).unwrap();
+            memory_kills(&[dir.path().join("cpu"), dir.path().to_owned()])
+        };
+        let unified = "max 9\noom 3\noom_kill 2\noom_group_kill 0\n";
+        assert_eq!(kills("memory.events", unified), Some(2));
+        let separate = "oom_kill_disable 0\nunder_oom 0\noom_kill 1\n";
+        assert_eq!(kills("memory.oom_control", separate), Some(1));
+        assert_eq!(kills("pids.max", "6"), None);
+    }
 
     #[test]
     fn files_of_version_2_are_written_where_they_belong() {

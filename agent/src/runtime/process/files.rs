@@ -155,6 +155,9 @@ pub(super) struct Ended {
     pub(super) reason: Option<String>,
     /// Why the command could not be started.
     pub(super) refusal: Option<String>,
+    /// How many of its processes were killed for lack of memory. Files of older versions do not have this field.
+    #[serde(default)]
+    pub(super) memory_kills: u64,
 }
 
 impl From<Ended> for ContainerState {

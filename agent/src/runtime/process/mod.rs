@@ -45,6 +45,7 @@ use self::files::{Ended, Started, TaskDir};
 use self::watch::Watcher;
 use super::exec::{ExecCommand, Execution};
 use super::log::{LogLine, LogQuery};
+use super::memory::KILLED;
 use super::{
     Container, ContainerState, Engine, Health, Listed, Runtime, RuntimeError, RuntimeEvent, Scope,
     machine, plain_files,
@@ -55,9 +56,6 @@ const START_DEADLINE: Duration = Duration::from_secs(20);
 
 /// How long to wait until a killed process has ended. After that, stopping is tried again later.
 const KILL_DEADLINE: Duration = Duration::from_secs(10);
-
-/// The exit code of a killed process.
-const KILLED: i32 = 128 + Signal::KILL.as_raw();
 
 /// Runs tasks as processes.
 pub struct ProcessRuntime {
@@ -152,6 +150,10 @@ impl ProcessRuntime {
         let started = files::read::<Started>(&dir.started()).map_err(unreadable)?;
         // Read after checking the lock: a shim records the command's end before it releases the lock.
         let ended = files::read::<Ended>(&dir.exit()).map_err(unreadable)?;
+        let last_memory_kill = match &ended {
+            Some(ended) => ended.memory_kills,
+            None => cgroup::memory_kills(&spec.groups).unwrap_or_default(),
+        };
         let (pid, state) = match (ended, started, shim_lives) {
             // A machine that shuts down sends every process a SIGTERM, and many then exit with 0.
             (ended, Some(started), _) if started.boot != stat::boot() => {
@@ -160,7 +162,7 @@ impl ProcessRuntime {
             }
             (Some(ended), _, _) => (0, ended.into()),
             (None, Some(started), true) => {
-                self.watcher.watch(task, dir, started.shim);
+                self.watcher.watch(task, dir, started.shim, &spec.groups);
                 (started.pid, ContainerState::Running(Health::Unchecked))
             }
             (None, Some(started), false) => (0, abandoned(dir, &started)),
@@ -179,6 +181,7 @@ impl ProcessRuntime {
             ports,
             state,
             failing: None,
+            last_memory_kill,
         }))
     }
 
@@ -326,6 +329,7 @@ fn abandoned(dir: &TaskDir, started: &Started) -> ContainerState {
         code: KILLED,
         reason: Some("the shim of the task was killed".to_owned()),
         refusal: None,
+        memory_kills: 0,
     };
     if let Err(error) = files::write(&dir.exit(), &ended) {
         tracing::warn!(path = %dir.path().display(), %error, "cannot save the result of a task");
@@ -380,6 +384,7 @@ mod tests {
                 code: 0,
                 reason: None,
                 refusal: None,
+                memory_kills: 0,
             };
             files::write(&dir.exit(), &ended).unwrap();
             task.id

@@ -12,8 +12,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, setsid, waitid};
 
@@ -23,6 +23,7 @@ use super::log_writer::{self, LogWriter};
 use super::records::Limits;
 use super::stat;
 use crate::runtime::log::LogStream;
+use crate::runtime::memory;
 
 /// Number of attempts to take the lock, and the pause between them: one second in total.
 const LOCK_TRIES: u32 = 50;
@@ -67,19 +68,24 @@ fn run(dir: &TaskDir) -> io::Result<()> {
         Ok(mut child) => {
             let copying = Copying::start(dir, &spec, &mut child);
             announce(dir, &child)?;
-            let status = wait(&mut child)?;
+            let kills = Kills::watch(&spec.groups);
+            let code = exit_code(wait(&mut child)?);
+            let (memory_kills, last_kill) = kills.read();
+            let reason = last_kill.and_then(|at| memory::reason(code, at.elapsed()));
             copying.finish();
             cgroup::remove(&spec.groups);
             Ended {
-                code: exit_code(status),
-                reason: None,
+                code,
+                reason,
                 refusal: None,
+                memory_kills,
             }
         }
         Err(error) => Ended {
             code: NOT_STARTED.into(),
             reason: None,
             refusal: Some(format!("cannot start {}: {error}", spec.program.display())),
+            memory_kills: 0,
         },
     };
     files::write(&dir.exit(), &ended)
@@ -153,6 +159,40 @@ fn output(spec: &Spec) -> Stdio {
         Stdio::null()
     } else {
         Stdio::piped()
+    }
+}
+
+/// Counts the task's kills for memory, and notes when the last one happened. Control groups have only the number.
+struct Kills {
+    groups: Vec<PathBuf>,
+    seen: Mutex<(u64, Option<Instant>)>,
+}
+
+impl Kills {
+    fn watch(groups: &[PathBuf]) -> Arc<Self> {
+        let kills = Arc::new(Self {
+            groups: groups.to_vec(),
+            seen: Mutex::default(),
+        });
+        if cgroup::memory_kills(groups).is_some() {
+            let kills = kills.clone();
+            // The thread ends with the shim.
+            std::thread::spawn(move || {
+                loop {
+                    std::thread::sleep(cgroup::KILLS_POLL);
+                    kills.read();
+                }
+            });
+        }
+        kills
+    }
+
+    fn read(&self) -> (u64, Option<Instant>) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = cgroup::memory_kills(&self.groups).filter(|&count| count > seen.0) {
+            *seen = (count, Some(Instant::now()));
+        }
+        *seen
     }
 }
 

@@ -1,6 +1,7 @@
-//! Detects the end of a task's process within milliseconds.
+//! Detects the end of a task's process within milliseconds, and kills for memory while it runs.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::wrappers::BroadcastStream;
 
+use super::cgroup;
 use super::files::TaskDir;
 use crate::runtime::RuntimeEvent;
 use crate::runtime::exits::descriptor;
@@ -24,7 +26,7 @@ const BACKLOG: usize = 256;
 /// Watches shims and reports when one has ended.
 #[derive(Clone)]
 pub(super) struct Watcher {
-    events: broadcast::Sender<TaskId>,
+    events: broadcast::Sender<RuntimeEvent>,
     watched: Arc<Mutex<BTreeSet<TaskId>>>,
 }
 
@@ -39,7 +41,7 @@ impl Default for Watcher {
 
 impl Watcher {
     /// Watches a task's shim until it ends. One call per shim is enough.
-    pub(super) fn watch(&self, task: &TaskId, dir: &TaskDir, shim: u32) {
+    pub(super) fn watch(&self, task: &TaskId, dir: &TaskDir, shim: u32, groups: &[PathBuf]) {
         let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         if !watched.insert(task.clone()) {
             return;
@@ -47,25 +49,38 @@ impl Watcher {
         drop(watched);
         let (watcher, task) = (self.clone(), task.clone());
         let dir = TaskDir::at(dir.path().to_owned());
+        let groups = groups.to_vec();
         tokio::spawn(async move {
-            wait(&dir, shim).await;
+            tokio::select! {
+                () = wait(&dir, shim) => {}
+                () = watcher.tell_kills(&task, &groups) => {}
+            }
             watcher
                 .watched
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .remove(&task);
             // Without a receiver the event is not needed: the next receiver starts by listing all tasks.
-            let _unread = watcher.events.send(task);
+            let _unread = watcher.events.send(RuntimeEvent::Ended(task));
         });
     }
 
-    /// Streams the ends of tasks from now on.
+    /// Sends an event when the number of kills has changed. Never returns.
+    async fn tell_kills(&self, task: &TaskId, groups: &[PathBuf]) {
+        let mut told = 0;
+        while let Some(kills) = cgroup::memory_kills(groups) {
+            if std::mem::replace(&mut told, kills) != kills {
+                let _unread = self.events.send(RuntimeEvent::Changed(task.clone()));
+            }
+            sleep(cgroup::KILLS_POLL).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Streams the changes of tasks from now on.
     pub(super) fn events(&self) -> BoxStream<'static, RuntimeEvent> {
         BroadcastStream::new(self.events.subscribe())
-            .map(|event| match event {
-                Ok(task) => RuntimeEvent::Ended(task),
-                Err(_) => RuntimeEvent::Relist,
-            })
+            .map(|event| event.unwrap_or(RuntimeEvent::Relist))
             .boxed()
     }
 }

@@ -2,11 +2,13 @@
 
 use std::net::IpAddr;
 
-use swarmlet_core::model::TaskState;
+use swarmlet_core::model::{Probed, Task, TaskState};
 
 use super::Entry;
+use super::follow::address;
 use crate::network::OwnTask;
-use crate::network::listening::{Listening, Subject};
+use crate::network::listening::{Listening, Place, Subject};
+use crate::network::reach::Target;
 use crate::runtime::Container;
 
 impl Entry {
@@ -40,33 +42,59 @@ impl Entry {
         })
     }
 
-    /// Returns the container whose open ports are read, if other containers can reach it.
-    pub(in crate::worker) fn to_read(&self) -> Option<Subject> {
+    /// Returns the container whose open ports are read, if other containers or clients can reach it. `advertise` is
+    /// the address on which task ports are bound.
+    pub(in crate::worker) fn to_read(&self, advertise: IpAddr) -> Option<Subject> {
         let container = self.container.as_ref()?;
+        let task = self.readable(container)?;
         let status = self.status.container.as_ref();
         let status =
             status.filter(|status| (&status.id, status.pid) == (&container.id, container.pid))?;
-        self.is_read(container).then(|| Subject {
+        let target = |port| Target {
+            port,
+            address: address(port, container, advertise),
+            proxy_protocol: self.proxy_protocol(port),
+        };
+        let targets: Vec<Target> = task.tcp_targets().map(target).collect();
+        let place = match container.address {
+            _ if !task.networks.is_empty() => Place::Network,
+            _ if targets.is_empty() => return None,
+            Some(_) => Place::Bridge,
+            None => Place::Host,
+        };
+        let known = Listening {
             task: self.id.clone(),
             container: container.id.clone(),
-            pid: container.pid,
-            ports: self.listening().to_vec(),
+            ports: status.listening.clone(),
             unbound: status.unbound.clone(),
+            probed: status.probed.clone(),
+        };
+        Some(Subject {
+            pid: container.pid,
+            place,
+            targets,
+            known,
         })
     }
 
     /// The UDP ports that a new container must bind before it gets datagrams.
     pub(super) fn udp_to_await(&self, container: &Container) -> Vec<u16> {
-        let task = self.task.iter().filter(|_| self.is_read(container));
-        task.flat_map(|task| task.udp_targets()).collect()
+        let task = self.readable(container).into_iter();
+        let task = task.filter(|task| !task.networks.is_empty());
+        task.flat_map(Task::udp_targets).collect()
     }
 
-    fn is_read(&self, container: &Container) -> bool {
-        let has_networks = self
-            .task
-            .as_ref()
-            .is_some_and(|task| !task.networks.is_empty());
-        has_networks && container.is_running() && container.pid != 0
+    /// The published TCP ports of a new container are closed until a connect succeeds.
+    pub(super) fn tcp_to_await(&self, container: &Container) -> Option<Probed> {
+        let closed: Vec<u16> = self.readable(container)?.tcp_targets().collect();
+        let sockets = Vec::new();
+        (!closed.is_empty()).then_some(Probed { closed, sockets })
+    }
+
+    /// Returns the task, if its container has a process whose sockets can be read.
+    fn readable(&self, container: &Container) -> Option<&Task> {
+        let has_process = container.is_running() && container.pid != 0;
+        self.task.as_ref().filter(|_| has_process)
     }
 
     /// Records the open ports of a container.
@@ -76,6 +104,7 @@ impl Entry {
         {
             container.listening = listening.ports;
             container.unbound = listening.unbound;
+            container.probed = listening.probed;
         }
     }
 

@@ -7,11 +7,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use swarmlet_core::check;
 use swarmlet_core::model::{
-    Check, PortSpec, Protocol, ProxyProtocol, TaskState, Timestamp, UnhealthyAction,
+    Check, ContainerStatus, PortSpec, Protocol, ProxyProtocol, TaskState, Timestamp,
+    UnhealthyAction,
 };
 
 use super::Entry;
 use crate::check::{Report, Subject};
+use crate::routing::reachable;
 use crate::runtime::{Container, ContainerState, Health};
 
 /// The message of a task whose container is paused.
@@ -89,6 +91,11 @@ impl Entry {
                 let mut error = format!("task: non-zero exit ({code})");
                 if let Some(reason) = reason {
                     error = format!("{error}: {reason}");
+                }
+                let is_the_cause = reason.as_deref() == Some(ContainerStatus::OUT_OF_MEMORY);
+                let mut status = self.status.container.iter();
+                if !is_the_cause && status.any(|status| status.memory_kill.is_some()) {
+                    error = format!("{error}; earlier, {}", ContainerStatus::MEMORY_KILL);
                 }
                 self.end(TaskState::Failed, "failed", Some(error), now);
             }
@@ -204,16 +211,16 @@ impl Entry {
     }
 
     /// Returns the PROXY header that the port expects, if it is published with one.
-    fn proxy_protocol(&self, target: u16) -> Option<ProxyProtocol> {
+    pub(super) fn proxy_protocol(&self, target: u16) -> Option<ProxyProtocol> {
         let mut ports = self.task.as_ref()?.ports.iter();
         let is_asked = |port: &&PortSpec| port.target == target && port.protocol == Protocol::Tcp;
         ports.find_map(|port| Some(port).filter(is_asked)?.proxy_protocol)
     }
 }
 
-/// Returns the address to check. The container's own address is preferred, as in the node's balancer, because the
+/// Returns the address of a target. The container's own address is preferred, as in the node's balancer, because the
 /// engine's port proxy accepts connections even if nothing listens behind it.
-fn address(target: u16, container: &Container, advertise: IpAddr) -> Option<SocketAddr> {
+pub(super) fn address(target: u16, container: &Container, advertise: IpAddr) -> Option<SocketAddr> {
     if let Some(address) = container.address {
         return Some(SocketAddr::new(address, target));
     }
@@ -221,7 +228,7 @@ fn address(target: u16, container: &Container, advertise: IpAddr) -> Option<Sock
         .ports
         .iter()
         .find(|port| port.target == target && port.protocol == Protocol::Tcp)?;
-    Some(SocketAddr::new(advertise, host.host))
+    Some(SocketAddr::new(reachable(advertise), host.host))
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
-use swarmlet_core::model::{PortMode, PortSpec, Probe, ProxyProtocol, Task, TaskId, TaskPort};
+use swarmlet_core::model::{
+    PortMode, PortSpec, Probe, ProxyProtocol, Reach, Task, TaskId, TaskPort,
+};
 
 use super::*;
+use crate::network::listening::Place;
 use crate::worker::fake::task;
 use crate::worker::task_state::Outcome;
 
@@ -22,6 +25,7 @@ fn container(state: ContainerState, address: Option<&str>) -> Container {
         host_address: None,
         state,
         failing: None,
+        last_memory_kill: 0,
     }
 }
 
@@ -223,4 +227,69 @@ fn a_container_that_is_replaced_says_nothing_about_its_task() {
     // This check had begun before.
     says(&mut entry, check::Health::Healthy);
     assert_eq!(stands(&entry), (TaskState::Accepted, false, false, None));
+}
+
+fn published() -> Task {
+    let mut task = checked(UnhealthyAction::Restart);
+    task.spec.containers[0].check = None;
+    task
+}
+
+fn find(entry: &mut Entry, state: ContainerState, last_memory_kill: u64, at_s: u64) {
+    let found = Container {
+        last_memory_kill,
+        ..container(state, Some("172.17.0.2"))
+    };
+    entry.finished(Outcome::Found(Some(found)), Timestamp(at_s * 1000));
+}
+
+const RUNS: ContainerState = ContainerState::Running(Health::Unchecked);
+
+#[test]
+fn a_port_is_closed_from_the_first_report_until_it_answers() {
+    let reach = |entry: &Entry| entry.to_keep().unwrap().reach(80);
+    let mut entry = Entry::assigned(published(), NOW);
+    find(&mut entry, RUNS, 0, 1);
+    assert!(matches!(reach(&entry), Reach::Closed(_)));
+    let mut subject = entry.to_read([10, 0, 0, 1].into()).unwrap();
+    assert_eq!(subject.place, Place::Bridge);
+    assert_eq!(subject.targets[0].address, "172.17.0.2:80".parse().ok());
+    subject.known.probed = Some(Default::default());
+    entry.listens(subject.known);
+    find(&mut entry, RUNS, 0, 2);
+    assert_eq!(reach(&entry), Reach::Answers);
+
+    // Version 0.1 has stored no result.
+    let mut kept = entry.to_keep().unwrap();
+    kept.status.container.as_mut().unwrap().probed = None;
+    let mut entry = Entry::assigned(kept, NOW);
+    find(&mut entry, RUNS, 0, 3);
+    assert_eq!(reach(&entry), Reach::Unknown);
+    assert!(entry.to_read([10, 0, 0, 1].into()).is_some());
+}
+
+#[test]
+fn a_kill_for_memory_and_a_later_exit_are_two_facts() {
+    let kill_s = |entry: &Entry| Some(entry.status.container.as_ref()?.memory_kill?.0 / 1000);
+    let mut entry = Entry::assigned(published(), NOW);
+    let seen = [(0, 1), (1, 2), (2, 3), (2, 100), (3, 101)].map(|(kill, at_s)| {
+        find(&mut entry, RUNS, kill, at_s);
+        kill_s(&entry)
+    });
+    assert_eq!(seen, [None, Some(2), Some(2), Some(2), Some(101)]);
+    assert_eq!(stands(&entry), (TaskState::Running, false, true, None));
+
+    // A restarted daemon does not report the kill again.
+    let ended = |code, reason: Option<&str>| {
+        let mut entry = Entry::assigned(entry.to_keep().unwrap(), NOW);
+        find(&mut entry, RUNS, 0, 200);
+        let reason = reason.map(str::to_owned);
+        find(&mut entry, ContainerState::Exited { code, reason }, 1, 300);
+        assert_eq!(kill_s(&entry), Some(101));
+        entry.status.error.unwrap()
+    };
+    let later = "task: non-zero exit (3); earlier, a process was killed for memory";
+    assert_eq!(ended(3, None), later);
+    let killed = "task: non-zero exit (137): out of memory";
+    assert_eq!(ended(137, Some("out of memory")), killed);
 }

@@ -19,6 +19,10 @@ const MAX_LOSSES: u32 = 5;
 /// seconds, and a missing engine should not be flooded with requests.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
+/// Shortest time between two reported kills for memory. A program may start a child process again and again, and each
+/// report costs an entry in the managers' log.
+const KILL_PAUSE: Duration = Duration::from_secs(60);
+
 impl Entry {
     /// Records the success of a step.
     pub(in crate::worker) fn finished(&mut self, outcome: Outcome, now: Timestamp) {
@@ -122,11 +126,18 @@ impl Entry {
             return;
         }
         let ejected = self.is_ejected();
+        let memory_kill = self.memory_kill(&container, now);
         let before = self.status.container.take();
         let before = before.filter(|before| before.id == container.id && container.is_running());
-        let unbound = match &before {
-            Some(before) if before.pid == container.pid => before.unbound.clone(),
-            _ => self.udp_to_await(&container),
+        let same_run = before.as_ref().filter(|before| before.pid == container.pid);
+        let unbound = match same_run {
+            Some(before) => before.unbound.clone(),
+            None => self.udp_to_await(&container),
+        };
+        let probed = match same_run.map(|before| before.probed.clone()) {
+            // A task that ran before an upgrade stays unknown until its ports were tried.
+            Some(probed) if probed.is_some() || self.status.state >= TaskState::Running => probed,
+            _ => self.tcp_to_await(&container),
         };
         let listening = before.map_or_else(Vec::new, |before| before.listening);
         self.status.container = Some(ContainerStatus {
@@ -137,14 +148,28 @@ impl Entry {
             ejected,
             listening,
             unbound,
-            probed: None,
-            memory_kill: None,
+            probed,
+            memory_kill,
         });
         self.status.ports.clone_from(&container.ports);
         if !self.is_leaving() {
             self.follow(&container, now);
         }
         self.container = Some(container);
+    }
+
+    /// Returns the time of the last kill for memory that is to be reported.
+    fn memory_kill(&self, container: &Container, now: Timestamp) -> Option<Timestamp> {
+        let status = self.status.container.as_ref();
+        let status = status.filter(|status| status.id == container.id);
+        let Some(reported) = status.and_then(|status| status.memory_kill) else {
+            return (container.last_memory_kill > 0).then_some(now);
+        };
+        // After a restart of the daemon, the first kill that the runtime knows is the reported one.
+        let seen = self.container.as_ref().map(|seen| seen.last_memory_kill);
+        let is_new = seen.is_some_and(|seen| container.last_memory_kill > seen.max(1));
+        let is_due = is_new && now.since(reported) >= KILL_PAUSE;
+        Some(if is_due { now } else { reported })
     }
 }
 
