@@ -7,7 +7,7 @@ use swarmlet_core::model::{Node, NodeId, Service, ServiceId, Task, TaskState};
 
 use super::{now, passes};
 use crate::args::Filter;
-use crate::output::{IdLength, Style, list, print, tasks_by_slot};
+use crate::output::{IdLength, Style, list, long_errors, print, tasks_by_slot};
 
 /// Options for printing a list of tasks.
 #[derive(Debug, Clone, Copy)]
@@ -34,10 +34,14 @@ impl Listing {
         } else {
             IdLength::Short
         };
-        print(&list(
-            &tasks_by_slot(tasks, nodes, &jobs, now(), length),
-            self.style,
-        )?)?;
+        let rows = tasks_by_slot(tasks, nodes, &jobs, now(), length);
+        print(&list(&rows, self.style)?)?;
+        match (self.style, length) {
+            // Scripts search this output for whole errors.
+            (Style::Table, IdLength::Full) => print(&long_errors(&rows))?,
+            (Style::Table, IdLength::Short) => eprint!("{}", long_errors(&rows)),
+            (Style::Ids | Style::Json, _) => {}
+        }
         Ok(())
     }
 }

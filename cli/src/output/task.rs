@@ -1,11 +1,15 @@
 //! Tasks: `service ps` and `node ps`.
 
+mod problems;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use swarmlet_core::model::{Node, NodeId, PortMode, ServiceId, Task, TaskState, Timestamp};
 
-use super::{Row, ago, natural, title, without_digest};
+use super::{Row, ago, columns, natural, title, without_digest};
 
 /// Whether identifiers and errors are truncated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,10 +38,19 @@ pub(crate) struct TaskRow {
     /// Whether a newer task has replaced this one in its slot.
     #[serde(skip)]
     history: bool,
+    /// Whether it was replaced by a task that runs.
+    #[serde(skip)]
+    is_past: bool,
 }
 
 /// Maximum length of an error in a table, the same as in Docker.
 const ERROR_WIDTH: usize = 30;
+
+/// The same with `--no-trunc`. A cause fits, but advice would make every row as wide as itself.
+const FULL_ERROR_WIDTH: usize = 100;
+
+/// Number of tasks that are named for one error below the table.
+const NAMED: usize = 2;
 
 impl Row for TaskRow {
     const HEADERS: &'static [&'static str] = &[
@@ -61,8 +74,7 @@ impl Row for TaskRow {
         let branch = if self.history { " \\_ " } else { "" };
         let error = match self.error.as_str() {
             "" => String::new(),
-            error if short => format!("\"{}\"", cut(error)),
-            error => format!("\"{error}\""),
+            error => format!("\"{}\"", self.cut_error().as_deref().unwrap_or(error)),
         };
         vec![
             id.to_owned(),
@@ -85,11 +97,43 @@ impl Row for TaskRow {
     }
 }
 
-fn cut(text: &str) -> String {
-    if text.chars().count() <= ERROR_WIDTH {
-        return text.to_owned();
+impl TaskRow {
+    /// The beginning of the error, if the whole does not fit its column.
+    fn cut_error(&self) -> Option<String> {
+        let width = match self.length {
+            Some(IdLength::Full) => FULL_ERROR_WIDTH,
+            _ => ERROR_WIDTH,
+        };
+        let beginning = self.error.chars().take(width - 1);
+        (self.error.chars().count() > width).then(|| beginning.chain(['…']).collect())
     }
-    text.chars().take(ERROR_WIDTH - 1).chain(['…']).collect()
+}
+
+/// The text below the table: each error that was cut, once, with its tasks. Errors of the past need `--no-trunc`.
+pub(crate) fn long_errors(rows: &[TaskRow]) -> String {
+    let is_shown = |row: &&TaskRow| !row.is_past || row.length == Some(IdLength::Full);
+    let mut errors: Vec<(&str, Vec<&str>)> = Vec::new();
+    for row in rows.iter().filter(is_shown) {
+        match errors.iter_mut().find(|(error, _)| *error == row.error) {
+            Some((_, names)) => names.push(&row.name),
+            None if row.cut_error().is_some() => errors.push((&row.error, vec![&row.name])),
+            None => {}
+        }
+    }
+    if errors.is_empty() {
+        return String::new();
+    }
+    let line = |(error, mut names): (&str, Vec<&str>)| {
+        names.dedup();
+        let more = names.split_off(names.len().min(NAMED));
+        let tasks = match more.len() {
+            0 => names.join(", "),
+            count => format!("{} and {count} more", names.join(", ")),
+        };
+        vec![tasks, error.to_owned()]
+    };
+    let lines: Vec<_> = errors.into_iter().map(line).collect();
+    format!("\n{}", columns(&["TASKS", "ERROR"], &lines))
 }
 
 /// The rows of `service ps`, sorted by slot, with the newest task of a slot first and the
@@ -109,12 +153,15 @@ pub(crate) fn tasks_by_slot(
             .then_with(|| b.created_at.cmp(&a.created_at))
             .then_with(|| b.version.cmp(&a.version))
     });
-    let mut slots = BTreeSet::new();
+    // Whether the newest task of each slot runs.
+    let mut slots = BTreeMap::new();
     tasks
         .iter()
         .map(|task| {
-            let history = !slots.insert((task.service.clone(), task.slot));
-            let mut row = row(task, nodes, now, length, history);
+            let slot = (&task.service, task.slot);
+            let mut row = row(task, nodes, now, length, slots.contains_key(&slot));
+            let runs = *slots.entry(slot).or_insert(task.is_healthy());
+            row.is_past = row.history && runs;
             if task.desired == TaskState::Running && jobs.contains(&task.service) {
                 // The task must run to completion, not run forever.
                 row.desired_state = title(&TaskState::Complete.to_string());
@@ -140,8 +187,11 @@ fn row(
         Some((id, _)) => id.to_string(),
         None => String::new(),
     };
-    let problem = || node.and_then(|(_, node)| port_problem(task, node?));
-    let state = title(&task.status.state.to_string());
+    let node = node.and_then(|(_, node)| node);
+    let (state, since) = match problems::lost(task, node) {
+        Some(node) => ("Lost".to_owned(), node.status.since),
+        None => (title(&task.status.state.to_string()), task.status.at),
+    };
     TaskRow {
         id: task.id.to_string(),
         name: task.name(),
@@ -152,47 +202,13 @@ fn row(
             .unwrap_or_default(),
         node: node_name,
         desired_state: title(&task.desired.to_string()),
-        current_state: format!(
-            "{state} {} ago",
-            ago(now.since(task.status.at)).to_lowercase()
-        ),
-        error: task
-            .status
-            .error
-            .clone()
-            .or_else(problem)
-            .or_else(|| back_off(task, now))
-            .unwrap_or_default(),
+        current_state: format!("{state} {} ago", ago(now.since(since)).to_lowercase()),
+        error: problems::of(task, node, now).join("; "),
         ports: ports(task),
         length: Some(length),
         history,
+        is_past: false,
     }
-}
-
-/// Remaining delay before the start of a task that replaces failed ones.
-fn back_off(task: &Task, now: Timestamp) -> Option<String> {
-    let start = task.restart.not_before;
-    if task.node.is_some() || !task.is_live() || start <= now {
-        return None;
-    }
-    let seconds = start.since(now).as_secs_f64().ceil();
-    Some(format!("back-off, starts in {seconds} s"))
-}
-
-/// Why the task's node cannot listen on a port of the task's service, if that is the case.
-fn port_problem(task: &Task, node: &Node) -> Option<String> {
-    if !task.is_live() {
-        return None;
-    }
-    node.port_problems
-        .iter()
-        .find(|problem| task.ports.iter().any(|port| problem.concerns(port)))
-        .map(|problem| {
-            format!(
-                "port {}/{}: {}",
-                problem.port, problem.protocol, problem.reason
-            )
-        })
 }
 
 /// Ports on the task's own host. The ports of the ingress mesh belong to the service.

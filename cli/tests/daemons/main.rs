@@ -20,6 +20,7 @@ mod loopback;
 mod mistakes;
 mod modes;
 mod placement;
+mod reach;
 mod remote;
 mod roles;
 mod secrets;

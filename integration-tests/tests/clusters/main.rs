@@ -11,6 +11,7 @@ mod images;
 
 mod aws;
 mod docker_tools;
+mod facts;
 mod faults;
 mod https;
 mod laptop;

@@ -10,6 +10,7 @@ mod engine;
 mod host;
 mod joining;
 mod node;
+mod ports;
 
 use std::net::SocketAddr;
 use std::path::Path;

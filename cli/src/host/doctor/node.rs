@@ -7,10 +7,10 @@ use swarmlet_core::diagnosis;
 use swarmlet_core::model::{
     Impairment, Node, NodeId, NodeProblem, NodeState, ProblemKind, RuntimeKind,
 };
-use swarmlet_proto::v1;
+use swarmlet_proto::{clock, v1};
 use tokio::time::timeout;
 
-use super::{Case, Finding};
+use super::{Case, Finding, ports};
 use crate::client::{Client, ClientError, call_within, read};
 
 const DAEMON: &str = "daemon";
@@ -154,12 +154,14 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             Err(error) => findings.push(Finding::problem("cluster", error.to_string(), "")),
         }
     }
+    let mut closed = Vec::new();
     if info.role == "manager" {
         let nodes = timeout(NODES_DEADLINE, client.nodes()).await;
         match nodes {
             Ok(Ok(nodes)) => {
                 let found = cluster(&nodes, &mut known);
                 findings.extend(found.into_iter().map(Finding::elsewhere));
+                closed = closed_ports(client, &nodes).await;
             }
             Ok(Err(error)) => findings.push(no_managers(&error.to_string())),
             Err(_) => findings.push(no_managers("the managers do not respond")),
@@ -170,7 +172,7 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
         own.as_ref()
             .is_some_and(|own| found.problem.kind.concerns(&found.at, own))
     });
-    if here.is_empty() && elsewhere.is_empty() {
+    if here.is_empty() && elsewhere.is_empty() && closed.is_empty() {
         findings.push(Finding::ok("cluster", "no known problems"));
     }
     for found in here.iter().chain(&elsewhere) {
@@ -181,7 +183,18 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             ..Finding::problem(kind.name(), what, remedy)
         });
     }
+    findings.extend(closed.into_iter().map(Finding::elsewhere));
     findings
+}
+
+async fn closed_ports(client: &Client, nodes: &[(Node, String)]) -> Vec<Finding> {
+    let reason = match timeout(NODES_DEADLINE, client.tasks("", "")).await {
+        Ok(Ok(tasks)) => return ports::closed(&tasks, nodes, clock::now()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the managers do not respond".to_owned(),
+    };
+    let found = format!("cannot list the tasks: {reason}");
+    vec![Finding::warning("ports", found, "try again in a moment")]
 }
 
 /// The finding for a node that its swarm has removed. Its knowledge of the other nodes is

@@ -1,0 +1,65 @@
+//! What is wrong with a task: the column ERROR.
+
+use swarmlet_core::model::{ContainerStatus, Node, NodeState, Task, Timestamp};
+
+/// A range of closed ports has one cause.
+const MAX_PORTS: usize = 3;
+
+/// The task's node, if it does not answer. The task's last report then says nothing about the present.
+pub(super) fn lost<'a>(task: &Task, node: Option<&'a Node>) -> Option<&'a Node> {
+    node.filter(|node| task.is_live() && node.status.state != NodeState::Ready)
+}
+
+/// All problems of a task, the most important first.
+pub(super) fn of(task: &Task, node: Option<&Node>, now: Timestamp) -> Vec<String> {
+    if let Some(node) = lost(task, node) {
+        let state = task.status.state;
+        return vec![match node.status.state {
+            NodeState::Down => format!("its node is down; was {state}"),
+            _ => format!("its node does not answer; was {state}"),
+        }];
+    }
+    let error = task.status.error.clone();
+    let error = error
+        .or_else(|| port_problem(task, node?))
+        .or_else(|| back_off(task, now));
+    let closed = task.closed_ports(now).into_iter().take(MAX_PORTS);
+    let closed = closed.map(|port| port.to_string());
+    let all = error.into_iter().chain(closed).chain(memory_kill(task));
+    all.collect()
+}
+
+/// A kill for memory that the task's error does not mention.
+fn memory_kill(task: &Task) -> Option<String> {
+    task.status.container.as_ref()?.memory_kill?;
+    let error = task.status.error.as_deref().unwrap_or_default();
+    let texts = [ContainerStatus::MEMORY_KILL, ContainerStatus::OUT_OF_MEMORY];
+    let is_told = texts.iter().any(|text| error.ends_with(text));
+    (!is_told).then(|| ContainerStatus::MEMORY_KILL.to_owned())
+}
+
+/// Remaining delay before the start of a task that replaces failed ones.
+fn back_off(task: &Task, now: Timestamp) -> Option<String> {
+    let start = task.restart.not_before;
+    if task.node.is_some() || !task.is_live() || start <= now {
+        return None;
+    }
+    let seconds = start.since(now).as_secs_f64().ceil();
+    Some(format!("back-off, starts in {seconds} s"))
+}
+
+/// Why the task's node cannot listen on a port of the task's service, if that is the case.
+fn port_problem(task: &Task, node: &Node) -> Option<String> {
+    if !task.is_live() {
+        return None;
+    }
+    node.port_problems
+        .iter()
+        .find(|problem| task.ports.iter().any(|port| problem.concerns(port)))
+        .map(|problem| {
+            format!(
+                "port {}/{}: {}",
+                problem.port, problem.protocol, problem.reason
+            )
+        })
+}
