@@ -106,7 +106,7 @@ pub use shared::Shared;
 pub use signal::signal_number;
 pub use task::{ContainerStatus, Draining, RestartHistory, Task, TaskPort, TaskState, TaskStatus};
 pub use template::{InvalidTemplate, Part, Placeholder, template};
-pub use text::cut;
+pub use text::{cut, printable, printable_lines};
 pub use time::{Timestamp, Version};
 pub use tls::PortTls;
 pub use update::{Bounds, UpdateState, UpdateStatus};
