@@ -32,6 +32,7 @@
 //!
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
+//! - [`difference`] lists the fields in which two specifications differ.
 //! - [`restart_policy`] decides whether an ended task gets a successor, and [`rerun`] whether a service that
 //!   was given up runs again.
 //! - [`decision`] connects a decider's command with the reason for it.
@@ -57,6 +58,7 @@ mod deadline;
 pub mod decision;
 pub mod deployment;
 pub mod diagnosis;
+pub mod difference;
 pub mod divergence;
 pub mod drain;
 pub mod edit;
