@@ -33,6 +33,7 @@
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
 //! - [`difference`] lists the fields in which two specifications differ.
+//! - [`condition`] says in one word how a service is doing.
 //! - [`restart_policy`] decides whether an ended task gets a successor, and [`rerun`] whether a service that
 //!   was given up runs again.
 //! - [`decision`] connects a decider's command with the reason for it.
@@ -54,6 +55,7 @@ pub mod changed;
 pub mod check;
 pub mod clock;
 pub mod command;
+pub mod condition;
 mod deadline;
 pub mod decision;
 pub mod deployment;

@@ -1,0 +1,253 @@
+//! The condition of a service in one word, with its cause and the next command. `service ls` and `top` show it.
+//!
+//! It describes this moment, from what every client can read. The first word that applies is chosen:
+//!
+//! 1. what has stopped the service as a whole: its removal, a paused update;
+//! 2. the worst trouble of a task: see `trouble`;
+//! 3. what is in progress: a wait for a dependency, an update, a start;
+//! 4. how it has ended up: completed, stopped, rolled back or running.
+
+mod counts;
+#[cfg(test)]
+mod tests;
+mod trouble;
+
+use std::fmt;
+
+use crate::model::{Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState};
+
+pub use counts::{Counts, at_once};
+
+/// The condition of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceCondition {
+    /// The word.
+    pub word: Word,
+    /// Its tasks in numbers.
+    pub counts: Counts,
+    /// The cause or the progress. It may contain text from outside.
+    pub detail: Option<String>,
+    /// What a user can do next.
+    pub advice: Option<String>,
+}
+
+/// A condition. `Display` gives one word without spaces, which scripts may compare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Word {
+    /// An update has failed, and replaces no further tasks.
+    UpdatePaused,
+    /// The same for a rollback.
+    RollbackPaused,
+    /// A task has failed, and the restart policy starts no other one.
+    Failed,
+    /// A node cannot start a task, for example because its image does not exist.
+    Rejected,
+    /// The tasks of a slot end again and again.
+    CrashLoop,
+    /// No node can run a task.
+    NoNode,
+    /// A task is on a node that does not answer, and has no running replacement.
+    NodeLost,
+    /// A task runs, but fails its checks.
+    Unhealthy,
+    /// A task has ended, and its successor does not run yet.
+    Restarting,
+    /// Its tasks stop, and then it is deleted.
+    Removing,
+    /// It waits for a service that it depends on.
+    Waiting,
+    /// An update replaces its tasks.
+    Updating,
+    /// A rollback replaces its tasks.
+    RollingBack,
+    /// Not all tasks run yet.
+    Starting,
+    /// All tasks run, but with the version before the last update.
+    RolledBack,
+    /// All tasks have ended with exit code 0, and do not run again.
+    Completed,
+    /// It has zero replicas.
+    Stopped,
+    /// All tasks run.
+    Running,
+}
+
+impl Word {
+    /// Whether something is wrong.
+    #[must_use]
+    pub fn is_problem(self) -> bool {
+        self <= Self::Restarting
+    }
+
+    /// Whether the service is as its user has asked.
+    #[must_use]
+    pub fn is_as_asked(self) -> bool {
+        self >= Self::Completed
+    }
+}
+
+impl fmt::Display for Word {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::UpdatePaused => "update-paused",
+            Self::RollbackPaused => "rollback-paused",
+            Self::Failed => "failed",
+            Self::Rejected => "rejected",
+            Self::CrashLoop => "crash-loop",
+            Self::NoNode => "no-node",
+            Self::NodeLost => "node-lost",
+            Self::Unhealthy => "unhealthy",
+            Self::Restarting => "restarting",
+            Self::Removing => "removing",
+            Self::Waiting => "waiting",
+            Self::Updating => "updating",
+            Self::RollingBack => "rolling-back",
+            Self::Starting => "starting",
+            Self::RolledBack => "rolled-back",
+            Self::Completed => "completed",
+            Self::Stopped => "stopped",
+            Self::Running => "running",
+        })
+    }
+}
+
+/// The condition of a service. `tasks` may include those of other services. A node that is not in `nodes` counts as
+/// ready, because it may have joined after the list was read.
+#[must_use]
+pub fn of<'a>(
+    service: &'a Service,
+    tasks: impl IntoIterator<Item = &'a Task>,
+    nodes: impl IntoIterator<Item = &'a Node>,
+    now: Timestamp,
+) -> ServiceCondition {
+    let (tasks, nodes) = (tasks.into_iter(), nodes.into_iter());
+    let seen = Seen {
+        service,
+        tasks: tasks.filter(|task| task.service == service.id).collect(),
+        lost: nodes
+            .filter(|node| node.status.state != NodeState::Ready)
+            .collect(),
+        now,
+    };
+    let counts = Counts::of(&seen);
+    let (word, detail) = judge(&seen, counts);
+    ServiceCondition {
+        word,
+        counts,
+        detail: detail.filter(|detail| !detail.is_empty()),
+        advice: advice(word, service),
+    }
+}
+
+/// All that a condition depends on.
+struct Seen<'a> {
+    service: &'a Service,
+    tasks: Vec<&'a Task>,
+    lost: Vec<&'a Node>,
+    now: Timestamp,
+}
+
+impl Seen<'_> {
+    /// The node of a task if it does not answer. The task's status is then only the last one that is known.
+    fn lost_node(&self, task: &Task) -> Option<&Node> {
+        let id = task.node.as_ref()?;
+        self.lost.iter().copied().find(|node| node.id == *id)
+    }
+
+    /// The tasks that run or will run.
+    fn current(&self) -> impl Iterator<Item = &Task> {
+        let tasks = self.tasks.iter().copied();
+        tasks.filter(|task| task.is_member() && task.is_live())
+    }
+}
+
+fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
+    let service = seen.service;
+    if service.removing {
+        return (Word::Removing, None);
+    }
+    let update = service.update_status.as_ref();
+    let state = update.map(|update| update.state);
+    let message = update.map(|update| update.message.clone());
+    let (trouble, cause) = trouble::worst(seen).unzip();
+    let whole = match state {
+        Some(UpdateState::Paused) => Some((Word::UpdatePaused, message.clone())),
+        Some(UpdateState::RollbackPaused) => Some((Word::RollbackPaused, message.clone())),
+        _ if service.waiting => Some((Word::Waiting, awaited(seen))),
+        Some(UpdateState::Updating) => Some((Word::Updating, replaced(seen))),
+        Some(UpdateState::RollbackStarted) => Some((Word::RollingBack, replaced(seen))),
+        _ => None,
+    };
+    let both =
+        |one: Option<String>, other| Some(Vec::from_iter(one.into_iter().chain(other)).join("; "));
+    match (whole, trouble) {
+        (Some((word, detail)), Some(trouble)) if trouble < word => (
+            trouble,
+            both(cause, detail.map(|detail| format!("{word}: {detail}"))),
+        ),
+        (Some((word, detail)), _) => (word, both(detail, cause)),
+        (None, Some(trouble)) => (trouble, cause),
+        // The tasks of a global service are created at once, so none means that no node fits.
+        (None, None) if counts.is_zero() && service.spec.mode.is_global() => {
+            (Word::NoNode, Some("no node can run its tasks".to_owned()))
+        }
+        (None, None) if counts.is_zero() => (Word::Stopped, None),
+        (None, None) if counts.is_complete() => (Word::Completed, None),
+        (None, None) if counts.is_short() => (Word::Starting, obstacle(seen)),
+        (None, None) if state == Some(UpdateState::RollbackCompleted) => {
+            (Word::RolledBack, message)
+        }
+        (None, None) => (Word::Running, trouble::recent_failure(seen)),
+    }
+}
+
+/// What a service waits for. Only its first tasks say which dependency is missing; an update has no tasks yet.
+fn awaited(seen: &Seen<'_>) -> Option<String> {
+    let mut pending = seen.current().filter(|task| task.node.is_none());
+    pending
+        .find_map(|task| task.status.error.clone())
+        .or_else(|| {
+            let all = seen.service.spec.depends_on.iter().map(ToString::to_string);
+            Some(all.collect::<Vec<_>>().join(", "))
+        })
+}
+
+/// The progress of an update.
+fn replaced(seen: &Seen<'_>) -> Option<String> {
+    let all = seen.service.update_status.as_ref()?.slots as usize;
+    let left = seen.current().filter(|task| seen.service.is_outdated(task));
+    let done = all.saturating_sub(left.count());
+    let obstacle = obstacle(seen).map_or(String::new(), |text| format!("; {text}"));
+    Some(format!("{done} of {all} replaced{obstacle}"))
+}
+
+/// Why a task that has a node does not run yet, such as a check that has not passed.
+fn obstacle(seen: &Seen<'_>) -> Option<String> {
+    let placed = seen.current().filter(|task| task.node.is_some());
+    let mut starting = placed.filter(|task| task.status.state < TaskState::Running);
+    starting.find_map(|task| Some(format!("{}: {}", task.name(), task.status.error.as_ref()?)))
+}
+
+fn advice(word: Word, service: &Service) -> Option<String> {
+    let name = &service.spec.name;
+    let logs = format!("read `swarmlet service logs {name}`");
+    Some(match word {
+        Word::UpdatePaused if service.previous_spec.is_some() => {
+            format!(
+                "{logs}, then deploy a corrected version, or run `swarmlet service rollback {name}`"
+            )
+        }
+        Word::UpdatePaused | Word::RollbackPaused | Word::Failed => {
+            format!("{logs}, then deploy a corrected version")
+        }
+        Word::CrashLoop | Word::Unhealthy | Word::Restarting => logs,
+        Word::Rejected => format!(
+            "correct the service; `swarmlet service ps --no-trunc {name}` shows each attempt"
+        ),
+        Word::NoNode => {
+            format!("compare `swarmlet service inspect --pretty {name}` with `swarmlet node ls`")
+        }
+        Word::NodeLost => "check the node with `swarmlet node ls` and `swarmlet doctor`".to_owned(),
+        _ => return None,
+    })
+}
