@@ -14,6 +14,7 @@ mod tests;
 
 use crate::apply::Rejection;
 use crate::command::Command;
+use crate::difference::Difference;
 use crate::model::{
     Content, FileId, FileKind, FileSpec, NetworkId, NetworkSpec, NodeId, NodeSpec, ServiceId,
     ServiceSpec, Timestamp, Version,
@@ -96,6 +97,8 @@ pub struct Step {
     pub to: Option<NodeId>,
     /// Why the task would be pending.
     pub reason: Option<String>,
+    /// The fields that an [`Action::Update`] changes.
+    pub differences: Vec<Difference>,
 }
 
 /// The kind of effect on an object.

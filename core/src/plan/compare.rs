@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::projection::Projection;
 use super::{Action, Object, Step};
+use crate::difference::{between, between_files, between_nodes};
 use crate::model::{NodeId, Service, ServiceId, Task};
 use crate::orchestrator::slot;
 use crate::orchestrator::task_list::TaskList;
@@ -17,14 +18,19 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
         from: None,
         to: None,
         reason: None,
+        differences: Vec::new(),
+    };
+    let update = |object, differences| Step {
+        differences,
+        ..step(Action::Update, object)
     };
     let mut steps = Vec::new();
     for node in after.nodes() {
-        if before
-            .node(&node.id)
-            .is_some_and(|old| old.spec != node.spec)
-        {
-            steps.push(step(Action::Update, Object::Node(node.id.clone())));
+        if let Some(old) = before.node(&node.id).filter(|old| old.spec != node.spec) {
+            steps.push(update(
+                Object::Node(node.id.clone()),
+                between_nodes(&old.spec, &node.spec),
+            ));
         }
     }
     for network in after.networks() {
@@ -35,12 +41,14 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
     }
     for file in after.files().filter(|file| !file.replaced) {
         let (kind, name) = (file.kind, &file.spec.name);
-        let action = match before.file_named(kind, name) {
-            None => Action::Create,
-            Some(old) if old.spec != file.spec => Action::Update,
+        let object = Object::File(kind, name.clone());
+        steps.push(match before.file_named(kind, name) {
+            None => step(Action::Create, object),
+            Some(old) if old.spec != file.spec => {
+                update(object, between_files(&old.spec, &file.spec))
+            }
             Some(_) => continue,
-        };
-        steps.push(step(action, Object::File(kind, name.clone())));
+        });
     }
     for file in before.files().filter(|file| !file.replaced) {
         let (kind, name) = (file.kind, &file.spec.name);
@@ -49,13 +57,15 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
         }
     }
     for service in after.services() {
-        let action = match before.service(&service.id) {
-            None => Action::Create,
-            Some(old) if service.removing && !old.removing => Action::Remove,
-            Some(old) if old.spec != service.spec => Action::Update,
+        let object = Object::Service(service.spec.name.clone());
+        steps.push(match before.service(&service.id) {
+            None => step(Action::Create, object),
+            Some(old) if service.removing && !old.removing => step(Action::Remove, object),
+            Some(old) if old.spec != service.spec => {
+                update(object, between(&old.spec, &service.spec))
+            }
             Some(_) => continue,
-        };
-        steps.push(step(action, Object::Service(service.spec.name.clone())));
+        });
     }
     steps
 }
@@ -127,6 +137,7 @@ fn step(
             from,
             to,
             reason,
+            differences: Vec::new(),
         })
     };
     let from = node(old.placed);

@@ -69,6 +69,19 @@ fn drain(world: &World, number: u8) -> Change {
 }
 
 #[test]
+fn updates_name_their_fields() {
+    let world = running(2, 1);
+    let changes = [
+        update(&world, |spec| spec.task.force_update = 1),
+        drain(&world, 2),
+    ];
+    let steps = plan(&world.state, &changes, world.now, 7).unwrap().steps;
+    let differences = steps.iter().flat_map(|step| &step.differences);
+    let found: Vec<String> = differences.map(ToString::to_string).collect();
+    assert_eq!(found, ["availability: active -> drain", "force: 0 -> 1"]);
+}
+
+#[test]
 fn a_new_service_is_placed_as_far_as_it_fits() {
     let world = World::new(1);
     let mut big = spec("big", 3);

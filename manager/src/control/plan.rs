@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::Status;
 
+use swarmlet_core::difference::Difference;
 use swarmlet_core::model::{NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
 use swarmlet_core::schema::{self, Asked};
@@ -162,6 +163,12 @@ fn shown(state: &State, step: &Step) -> v1::PlanStep {
         Object::Node(id) => ("node", hostname(id)),
         Object::Task(name) => ("task", name.clone()),
     };
+    let differences = step.differences.iter().cloned();
+    let differences = differences.map(|Difference { field, old, new }| v1::plan_step::Difference {
+        field,
+        old,
+        new,
+    });
     v1::PlanStep {
         action: step.action.to_string(),
         kind: kind.to_owned(),
@@ -169,5 +176,6 @@ fn shown(state: &State, step: &Step) -> v1::PlanStep {
         from: step.from.as_ref().map(hostname),
         to: step.to.as_ref().map(hostname),
         reason: step.reason.clone(),
+        differences: differences.collect(),
     }
 }
