@@ -1,13 +1,18 @@
 //! Logging of long-running processes: to stderr, with level `info` and above unless `SWARMLET_LOG`
 //! sets another filter (`debug`, `info,swarmlet_manager=debug`…).
 
+use std::fmt;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
 // `EnvFilter` could also select by the fields of spans, but needs a regular expression engine.
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+
+use swarmlet_core::model::printable;
 
 use crate::log_file::LogFile;
 
@@ -22,13 +27,31 @@ pub fn start(file: Option<PathBuf>) {
     let filter = filter(&given);
     let invalid = filter.as_ref().err().map(ToString::to_string);
     let registry = tracing_subscriber::registry().with(filter.unwrap_or_else(|_| default()));
-    let format = tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal());
+    let format = tracing_subscriber::fmt::layer()
+        .fmt_fields(OneLine)
+        .with_ansi(std::io::stderr().is_terminal());
     match file {
         Some(path) => registry.with(format.with_writer(LogFile::new(path))).init(),
         None => registry.with(format.with_writer(std::io::stderr)).init(),
     }
     if let Some(error) = invalid {
         tracing::warn!("invalid filter {VARIABLE}={given:?}, using {DEFAULT:?}: {error}");
+    }
+}
+
+/// Keeps an entry on one line, without commands for a terminal. Messages and fields contain text from outside, and the
+/// library escapes only a few characters, and only in messages.
+struct OneLine;
+
+impl<'writer> FormatFields<'writer> for OneLine {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'writer>,
+        fields: R,
+    ) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
     }
 }
 
@@ -49,6 +72,24 @@ mod tests {
     use tracing::Level;
 
     use super::*;
+
+    #[test]
+    fn an_entry_is_one_printable_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let format = tracing_subscriber::fmt()
+            .fmt_fields(OneLine)
+            .with_ansi(false);
+        let log = format.with_writer(file.reopen().unwrap()).finish();
+        let text = "a\nb\u{1b}c\u{9b}d\u{202e}";
+        tracing::subscriber::with_default(log, || {
+            let _span = tracing::info_span!("span", %text).entered();
+            tracing::info!(%text, "{text}");
+        });
+        let written = std::fs::read_to_string(file.path()).unwrap();
+        let line = written.strip_suffix('\n').unwrap();
+        assert_eq!(printable(line), line);
+        assert_eq!(line.matches(r"a\nb").count(), 3, "{line}");
+    }
 
     #[test]
     fn a_filter_is_a_level_or_levels_of_modules() {
