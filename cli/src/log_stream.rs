@@ -2,7 +2,7 @@
 //!
 //! There is no read-ahead: while a write blocks, the daemon waits, too.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,7 +12,7 @@ use swarmlet_proto::v1::read_logs_response::Kind;
 use tonic::Streaming;
 
 use crate::client::{Client, ClientError, call, status_error};
-use crate::output::{LogLines, LogStyle, Out};
+use crate::output::{LogLines, LogStyle, Out, plain};
 
 /// Maximum time without data from the daemon while logs are read to their end. The daemon gives
 /// up silent nodes long before that.
@@ -40,7 +40,10 @@ pub(crate) async fn show_last(client: &Client, task: &TaskId) {
             begun = true;
             eprintln!("The last lines of task {task}:");
         }
-        io::stderr().write_all(text)
+        for line in String::from_utf8_lossy(text).lines() {
+            eprintln!("{}", plain(line));
+        }
+        Ok(())
     };
     let shown = async {
         let mut stream = open(client, request).await?;

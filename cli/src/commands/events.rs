@@ -5,7 +5,7 @@ mod filter;
 use std::io::{self, ErrorKind, Write};
 
 use anyhow::Result;
-use swarmlet_core::model::Timestamp;
+use swarmlet_core::model::{Timestamp, printable_lines};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
 
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: &EventsArgs, target: &Target) -> Result<()> {
 
 fn write(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
-    stdout.write_all(text.as_bytes())?;
+    stdout.write_all(printable_lines(text).as_bytes())?;
     stdout.flush()
 }
 

@@ -170,6 +170,7 @@ fn choice(place: &v1::ExecPlace) -> String {
         hostname,
         candidates,
     } = place;
+    let hostname = swarmlet_core::model::printable(hostname);
     format!("Connected to task {task_name} on node {hostname} (one of {candidates})\r\n")
 }
 

@@ -40,7 +40,7 @@ use crate::output::print;
 /// Prints the warnings of an answer. Each one ends with an empty line, as in Docker.
 fn warn(warnings: &[String]) {
     for warning in warnings {
-        eprintln!("{warning}");
+        crate::message::lines(warning);
     }
 }
 

@@ -52,8 +52,15 @@ pub(super) async fn ls(args: &ServiceLsArgs, client: &Client) -> Result<()> {
         })
     });
     let tasks = client.tasks("", "").await?;
-    let rows = service_rows(&services, &tasks);
-    print(&list(&rows, Style::of(&args.printed))?)?;
+    let nodes: Vec<_> = client.nodes_by_id().await?.into_values().collect();
+    let rows = service_rows(&services, &tasks, &nodes, now());
+    let style = Style::of(&args.printed);
+    print(&list(&rows, style)?)?;
+    if style == Style::Table {
+        for note in rows.iter().flat_map(|row| row.notes()) {
+            eprintln!("{note}");
+        }
+    }
     Ok(())
 }
 

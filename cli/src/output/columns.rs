@@ -1,10 +1,18 @@
 //! Columns in Docker's format: three spaces apart, and the last one without padding.
 
+use std::borrow::Cow;
+
+use swarmlet_core::model::printable;
+
 /// Space between two columns.
 const GAP: usize = 3;
 
-/// Formats headers and rows as one text.
+/// Formats headers and rows as one text. Each row is one line, whatever its cells contain.
 pub(crate) fn columns(headers: &[&str], rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<Cow<'_, str>>> = rows
+        .iter()
+        .map(|row| row.iter().map(|cell| printable(cell)).collect())
+        .collect();
     let width = |text: &str| text.chars().count();
     let widths: Vec<usize> = headers
         .iter()
@@ -29,8 +37,8 @@ pub(crate) fn columns(headers: &[&str], rows: &[Vec<String>]) -> String {
         text
     };
     let mut text = line(&mut headers.iter().copied());
-    for row in rows {
-        text.push_str(&line(&mut row.iter().map(String::as_str)));
+    for row in &rows {
+        text.push_str(&line(&mut row.iter().map(|cell| &**cell)));
     }
     text
 }
@@ -38,6 +46,12 @@ pub(crate) fn columns(headers: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_row_is_one_line() {
+        let rows = [vec!["a\nb".to_owned(), "\u{1b}c".to_owned()]];
+        assert_eq!(columns(&["A", "B"], &rows), "A      B\na\\nb   \\u001bc\n");
+    }
 
     #[test]
     fn cells_line_up() {

@@ -38,7 +38,7 @@ pub(crate) fn event_line(event: &v1::Event) -> String {
         let reason: Vec<&str> = event.reason.split_whitespace().collect();
         line += &format!(": {}", reason.join(" "));
     }
-    line + "\n"
+    super::line(&line)
 }
 
 /// Formats an event as a line of JSON, with Docker's fields, the log index and the reason.

@@ -110,7 +110,7 @@ impl fmt::Display for InspectedFile {
         writeln!(f, "Name:      {}", spec.name)?;
         for (index, (key, value)) in spec.labels.iter().enumerate() {
             let title = if index == 0 { "Labels:" } else { "" };
-            writeln!(f, "{title:<10} {key}={value}")?;
+            f.write_str(&super::line(&format!("{title:<10} {key}={value}")))?;
         }
         writeln!(f, "Created:   {}", self.created_at)?;
         if self.replaced {

@@ -3,12 +3,14 @@
 //!
 //! The rows are pure functions of the cluster's reply and the time, so each output has a
 //! golden test. Data goes to stdout, messages go to stderr.
+//!
+//! Text from outside is escaped at the end of its way: a cell by [`columns`], a line of `inspect --pretty` by [`line`],
+//! and a message by [`crate::message`]. [`print`] escapes whatever is left, but cannot know which newlines are meant.
 
 mod ago;
 mod balancer;
 mod certificate;
 mod columns;
-mod counts;
 mod engine;
 mod event;
 mod file;
@@ -28,7 +30,7 @@ mod volume;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use swarmlet_core::model::ImageReference;
+use swarmlet_core::model::{ImageReference, printable, printable_lines};
 
 use crate::args::{Format, ListFlags};
 
@@ -36,7 +38,6 @@ pub(crate) use ago::ago;
 pub(crate) use balancer::{balancers, balancers_json, short_time};
 pub(crate) use certificate::{CertificateRow, certificate_rows, urls};
 pub(crate) use columns::columns;
-pub(crate) use counts::Counts;
 pub(crate) use event::{event_json, event_line};
 pub(crate) use file::{InspectedFile, file_rows};
 pub(crate) use inspected::{nodes_json, services_json};
@@ -64,6 +65,10 @@ pub(crate) trait Row: Serialize {
     const HEADERS: &'static [&'static str];
     /// The values of the line, one for each column.
     fn cells(&self) -> Vec<String>;
+    /// Printable lines that belong to the row, and stand below the table.
+    fn below(&self) -> String {
+        String::new()
+    }
     /// The value that `-q` prints.
     fn id(&self) -> &str;
 }
@@ -101,10 +106,11 @@ impl From<Format> for Style {
 /// Formats a list.
 pub(crate) fn list<R: Row>(rows: &[R], style: Style) -> Result<String, serde_json::Error> {
     match style {
-        Style::Ids => Ok(rows.iter().map(|row| format!("{}\n", row.id())).collect()),
+        Style::Ids => Ok(rows.iter().map(|row| line(row.id())).collect()),
         Style::Table => {
             let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
-            Ok(columns(R::HEADERS, &cells))
+            let below: String = rows.iter().map(Row::below).collect();
+            Ok(columns(R::HEADERS, &cells) + &below)
         }
         Style::Json => rows
             .iter()
@@ -113,7 +119,31 @@ pub(crate) fn list<R: Row>(rows: &[R], style: Style) -> Result<String, serde_jso
     }
 }
 
-/// Writes data to stdout.
+/// Exactly one line, with its newline.
+pub(crate) fn line(text: &str) -> String {
+    printable(text).trim_end().to_owned() + "\n"
+}
+
+/// A line of a container's log as plain text. Colours are common there, so sequences are removed instead of escaped.
+pub(crate) fn plain(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    let mut chars = text.trim_end().chars();
+    while let Some(char) = chars.next() {
+        match char {
+            '\t' => plain.push_str("    "),
+            // A sequence is `ESC [`, parameters and a letter; others are `ESC` and one character.
+            '\u{1b}' => {
+                if chars.next() == Some('[') {
+                    chars.by_ref().find(|char| matches!(char, '@'..='~'));
+                }
+            }
+            char => plain.push(char),
+        }
+    }
+    printable(&plain).into_owned()
+}
+
+/// Writes data to stdout, without commands for the terminal. JSON keeps its value.
 ///
 /// # Errors
 /// The error of the system, except if the reader has closed the pipe (`swarmlet node ls |
@@ -121,7 +151,7 @@ pub(crate) fn list<R: Row>(rows: &[R], style: Style) -> Result<String, serde_jso
 pub(crate) fn print(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout
-        .write_all(text.as_bytes())
+        .write_all(printable_lines(text).as_bytes())
         .and_then(|()| stdout.flush())
     {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

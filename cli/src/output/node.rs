@@ -1,7 +1,5 @@
 //! Nodes: `node ls` and `node inspect --pretty`.
 
-use std::fmt::Write as _;
-
 use serde::Serialize;
 use swarmlet_core::model::{Node, NodeId, RuntimeKind, Timestamp};
 
@@ -106,8 +104,7 @@ fn engine(node: &Node) -> String {
 pub(crate) fn pretty_node(node: &Node, manager_status: &str, now: Timestamp) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: &str| {
-        // Writing to a String cannot fail.
-        let _ = writeln!(text, "{name:<25}{value}");
+        text += &super::line(&format!("{name:<25}{value}"));
     };
     let description = &node.description;
     line("ID:", node.id.as_str());
@@ -191,7 +188,5 @@ pub(crate) fn pretty_node(node: &Node, manager_status: &str, now: Timestamp) -> 
             line(&format!("   {remedy}"), "");
         }
     }
-    text.lines()
-        .map(|line| line.trim_end().to_owned() + "\n")
-        .collect()
+    text
 }

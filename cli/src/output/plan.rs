@@ -1,6 +1,8 @@
 //! The output of a dry run.
 
 use serde::Serialize;
+use swarmlet_core::difference::Difference;
+use swarmlet_core::model::printable;
 use swarmlet_proto::v1;
 
 use super::Row;
@@ -18,10 +20,18 @@ pub(crate) struct PlanRow {
     to: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    changes: Vec<Difference>,
 }
 
 impl From<v1::PlanStep> for PlanRow {
     fn from(step: v1::PlanStep) -> Self {
+        let changes = step.differences.into_iter();
+        let changes = changes.map(|v1::plan_step::Difference { field, old, new }| Difference {
+            field,
+            old,
+            new,
+        });
         Self {
             action: step.action,
             kind: step.kind,
@@ -29,6 +39,7 @@ impl From<v1::PlanStep> for PlanRow {
             from: step.from,
             to: step.to,
             reason: step.reason,
+            changes: changes.collect(),
         }
     }
 }
@@ -45,6 +56,15 @@ impl Row for PlanRow {
             text(&self.to),
             text(&self.reason),
         ]
+    }
+
+    fn below(&self) -> String {
+        if self.changes.is_empty() {
+            return String::new();
+        }
+        let title = format!("\nChanges of {} {}:\n", self.kind, printable(&self.name));
+        let changes = self.changes.iter();
+        changes.fold(title, |text, change| text + &format!("  {change}\n"))
     }
 
     fn id(&self) -> &str {

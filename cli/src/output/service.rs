@@ -1,15 +1,14 @@
 //! Services: `service ls` and `service inspect --pretty`.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use serde::Serialize;
+use swarmlet_core::condition::{self, at_once};
 use swarmlet_core::model::{
-    Check, ContainerSpec, FileKind, Placement, PortMode, PortSpec, Resources, Service, ServiceMode,
-    Strategy, Task, TaskState, Timestamp, UnhealthyAction,
+    Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, Resources, Service,
+    ServiceMode, Strategy, Task, TaskState, Timestamp, UnhealthyAction,
 };
 
-use super::counts::{Counts, at_once};
 use super::{Row, ago, engine, natural, title, update, without_digest};
 
 /// One line of `service ls`.
@@ -26,23 +25,36 @@ pub(crate) struct ServiceRow {
     /// Why tasks are waiting, if any are.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
+    state: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    advice: Option<String>,
+}
+
+impl ServiceRow {
+    /// The lines that explain the state. They are too long for the table.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        let detail = self.detail.iter();
+        let detail = detail.map(|detail| format!("{}: {}: {detail}", self.name, self.state));
+        detail.chain(self.advice.iter().map(|advice| format!("  -> {advice}")))
+    }
 }
 
 impl Row for ServiceRow {
-    const HEADERS: &'static [&'static str] = &["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS"];
+    // Scripts read the first columns by their position.
+    const HEADERS: &'static [&'static str] =
+        &["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS", "STATE"];
 
     fn cells(&self) -> Vec<String> {
-        let replicas = match &self.reason {
-            Some(reason) => format!("{} ({reason})", self.replicas),
-            None => self.replicas.clone(),
-        };
         vec![
             self.id.get(..12).unwrap_or(&self.id).to_owned(),
             self.name.clone(),
             self.mode.clone(),
-            replicas,
+            self.replicas.clone(),
             without_digest(&self.image),
             self.ports.clone(),
+            self.state.clone(),
         ]
     }
 
@@ -52,15 +64,24 @@ impl Row for ServiceRow {
 }
 
 /// The rows of `service ls`, sorted by name.
-pub(crate) fn service_rows(services: &[Service], tasks: &[Task]) -> Vec<ServiceRow> {
-    let mut rows: Vec<_> = services.iter().map(|service| row(service, tasks)).collect();
+pub(crate) fn service_rows(
+    services: &[Service],
+    tasks: &[Task],
+    nodes: &[Node],
+    now: Timestamp,
+) -> Vec<ServiceRow> {
+    let mut rows: Vec<_> = services
+        .iter()
+        .map(|service| row(service, tasks, nodes, now))
+        .collect();
     rows.sort_by(|a, b| natural(&a.name, &b.name));
     rows
 }
 
-fn row(service: &Service, tasks: &[Task]) -> ServiceRow {
-    let own = || tasks.iter().filter(|task| task.service == service.id);
-    let waiting = own()
+fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> ServiceRow {
+    let condition = condition::of(service, tasks, nodes, now);
+    let own = tasks.iter().filter(|task| task.service == service.id);
+    let waiting = own
         .filter(|task| task.is_live() && task.status.state <= TaskState::Pending)
         .find_map(|task| task.status.error.clone());
     let image = service
@@ -80,10 +101,13 @@ fn row(service: &Service, tasks: &[Task]) -> ServiceRow {
         id: service.id.to_string(),
         name: service.spec.name.clone(),
         mode: service.spec.mode.kind().to_string().replace('-', " "),
-        replicas: Counts::of(service, own()).to_string(),
+        replicas: condition.counts.to_string(),
         image,
         ports: ports.join(", "),
         reason: waiting,
+        state: condition.word.to_string(),
+        detail: condition.detail,
+        advice: condition.advice,
     }
 }
 
@@ -265,8 +289,7 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
     let mut text = String::new();
     let spec = &service.spec;
     let mut line = |name: &str, value: &str| {
-        // Writing to a String cannot fail.
-        let _ = writeln!(text, "{name:<19} {value}");
+        text += &super::line(&format!("{name:<19} {value}"));
     };
     line("ID:", service.id.as_str());
     line("Name:", &spec.name);
@@ -362,7 +385,5 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
         };
         line("Balancing:", &format!("{}{local}", spec.lb.policy()));
     }
-    text.lines()
-        .map(|line| line.trim_end().to_owned() + "\n")
-        .collect()
+    text
 }

@@ -65,7 +65,14 @@ fn plans_are_listed() {
         ..v1::PlanStep::default()
     };
     let steps = [
-        step("update", "service", "ng"),
+        v1::PlanStep {
+            differences: vec![v1::plan_step::Difference {
+                field: "user".to_owned(),
+                old: None,
+                new: Some("www".to_owned()),
+            }],
+            ..step("update", "service", "ng")
+        },
         v1::PlanStep {
             from: Some("host1".to_owned()),
             to: Some("host2".to_owned()),
@@ -83,8 +90,14 @@ fn plans_are_listed() {
 |ACTION   OBJECT       FROM    TO      REASON
 |update   service ng
 |move     task ng.1    host1   host2
-|wait     task ng.2                    no suitable node (insufficient resources on 2 nodes)",
+|wait     task ng.2                    no suitable node (insufficient resources on 2 nodes)
+|
+|Changes of service ng:
+|  user: (none) -> www",
     );
+    let json = list(&rows[..1], Style::Json).unwrap();
+    let expected = r#""Changes":[{"Field":"user","Old":null,"New":"www"}]"#;
+    assert!(json.contains(expected), "{json}");
     assert_eq!(
         list(&rows[1..2], Style::Json).unwrap(),
         "{\"Action\":\"move\",\"Kind\":\"task\",\"Name\":\"ng.1\",\"From\":\"host1\",\
@@ -103,13 +116,35 @@ fn services_are_listed_with_the_reason_to_wait() {
         waiting,
         task(&api, 12, 1, TaskState::Running),
     ];
+    let rows = service_rows(&[ng, api], &tasks, &[], NOW);
     check(
-        &list(&service_rows(&[ng, api], &tasks), Style::Table).unwrap(),
+        &list(&rows, Style::Table).unwrap(),
         r"
-|ID             NAME   MODE         REPLICAS                                                     IMAGE    PORTS
-|000006tsurao   api    replicated   1/1                                                          whoami   *:8080->80/tcp
-|000003ewfdnc   ng     replicated   1/3 (no suitable node (insufficient resources on 2 nodes))   whoami   *:8080->80/tcp",
+|ID             NAME   MODE         REPLICAS   IMAGE    PORTS            STATE
+|000006tsurao   api    replicated   1/1        whoami   *:8080->80/tcp   running
+|000003ewfdnc   ng     replicated   1/3        whoami   *:8080->80/tcp   no-node",
     );
+    let notes: Vec<String> = rows.iter().flat_map(|row| row.notes()).collect();
+    let expected = [
+        "ng: no-node: ng.2: no suitable node (insufficient resources on 2 nodes)",
+        "  -> compare `swarmlet service inspect --pretty ng` with `swarmlet node ls`",
+    ];
+    assert_eq!(notes, expected);
+    let json = list(&rows[1..], Style::Json).unwrap();
+    let expected = r#""Reason":"no suitable node (insufficient resources on 2 nodes)","State":"no-node","Detail":"#;
+    assert!(json.contains(expected), "{json}");
+}
+
+#[test]
+fn inspected_objects_have_one_line_for_each_value() {
+    let texts = |text: &str| {
+        let (mut web, mut host) = (service(1, "web", 1), node(1, text, Role::Worker));
+        web.spec.labels.insert(text.to_owned(), text.to_owned());
+        web.spec.task.containers[0].args = vec![text.to_owned()];
+        host.spec.labels.clone_from(&web.spec.labels);
+        pretty_service(&web, NOW) + &pretty_node(&host, "", NOW)
+    };
+    assert_eq!(texts("a\nb\u{1b}"), texts(r"a\nb\u001b"));
 }
 
 #[test]
@@ -163,7 +198,7 @@ fn a_digest_is_shown_where_there_is_room_for_it() {
             arch: arch.to_owned(),
         })
         .into();
-    let rows = service_rows(&[ng.clone(), api], &[]);
+    let rows = service_rows(&[ng.clone(), api], &[], &[], NOW);
     let listed = list(&rows, Style::Table).unwrap();
     assert!(listed.contains("   h:5000/ng:1   "), "{listed}");
     // Like in Docker, an image without a tag keeps its digest.

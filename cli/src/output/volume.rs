@@ -109,12 +109,17 @@ impl fmt::Display for ShownVolume {
             true => "none".to_owned(),
             false => joined(names),
         };
-        writeln!(f, "Name:      {}", self.volume.name)?;
-        writeln!(f, "Node:      {}", self.volume.hostname)?;
-        writeln!(f, "Created:   {}", self.volume.created_at)?;
-        writeln!(f, "State:     {}", self.state)?;
-        writeln!(f, "Services:  {}", or_none(&self.services))?;
-        writeln!(f, "Tasks:     {}", or_none(&self.tasks))
+        let lines = [
+            format!("Name:      {}", self.volume.name),
+            format!("Node:      {}", self.volume.hostname),
+            format!("Created:   {}", self.volume.created_at),
+            format!("State:     {}", self.state),
+            format!("Services:  {}", or_none(&self.services)),
+            format!("Tasks:     {}", or_none(&self.tasks)),
+        ];
+        lines
+            .iter()
+            .try_for_each(|text| f.write_str(&super::line(text)))
     }
 }
 

@@ -7,6 +7,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_logs_response::Kind;
 
 use super::services::LoggedTask;
+use crate::output::plain;
 
 /// Number of lines that can be scrolled back to.
 const KEPT: usize = 5000;
@@ -93,25 +94,6 @@ pub(super) fn text_lines(message: v1::ReadLogsResponse) -> Vec<String> {
     }
 }
 
-/// Removes escape sequences, such as colours, and replaces tabs. The screen drops other control characters itself.
-fn plain(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
-    let mut chars = text.trim_end().chars();
-    while let Some(char) = chars.next() {
-        match char {
-            '\t' => plain.push_str("    "),
-            // A sequence is `ESC [`, parameters and a letter; others are `ESC` and one character.
-            '\u{1b}' => {
-                if chars.next() == Some('[') {
-                    chars.by_ref().find(|char| matches!(char, '@'..='~'));
-                }
-            }
-            char => plain.push(char),
-        }
-    }
-    plain
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,6 +117,7 @@ mod tests {
             ("a\tb", "a    b"),
             ("cut \u{1b}[3", "cut "),
             ("\u{1b}7saved", "saved"),
+            ("a\rb\u{9b}", r"a\rb\u009b"),
         ] {
             assert_eq!(plain(text), expected, "{text:?}");
         }

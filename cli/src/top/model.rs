@@ -42,6 +42,8 @@ pub(super) struct Model {
     pub(super) now: Timestamp,
     /// The first line of the screen.
     pub(super) summary: String,
+    /// Lines about whole stacks, between the summary and the services. The most important one is first.
+    pub(super) stacks: Vec<(String, Level)>,
     pub(super) services: Vec<ServiceLine>,
     pub(super) hosts: Vec<HostColumn>,
     /// The number of hosts that are left of the screen.
@@ -102,7 +104,7 @@ impl Model {
 
     fn update(&mut self, lists: Lists) {
         self.trouble = None;
-        self.services = services::lines(&lists.services, &lists.tasks, self.now);
+        self.services = services::lines(&lists, self.now);
         self.hosts = hosts::columns(&lists.nodes, &lists.tasks, self.now);
         self.first_host = self.first_host.min(self.hosts.len().saturating_sub(1));
         self.summary = summary(&lists);
@@ -193,11 +195,10 @@ fn summary(lists: &Lists) -> String {
     let leader = leader.map_or("no leader".to_owned(), |host| {
         format!("leader {}", host.node.description.hostname)
     });
-    let services = lists.services.iter().filter(|service| !service.removing);
     let tasks = lists.tasks.iter().filter(|task| task.is_live()).count();
     format!(
         "{nodes}, {leader}, {}, {}",
-        counted(services.count(), "service"),
+        counted(lists.services.len(), "service"),
         counted(tasks, "task")
     )
 }

@@ -1,9 +1,12 @@
 //! Draws the model. A pure function of the model and the size of the terminal.
+//!
+//! Nothing is left out without a sign: a text that does not fit ends with `…`, and a list says how many rows are missing.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
-use swarmlet_core::model::Timestamp;
+use ratatui::text::Span;
+use swarmlet_core::model::{Timestamp, printable};
 use swarmlet_proto::v1;
 
 use super::balancer::EndpointLine;
@@ -20,6 +23,9 @@ const HOST_WIDTH: usize = 26;
 
 /// Space between two columns of a table.
 const GAP: usize = 2;
+
+/// Ends a text that was cut off.
+const MORE: &str = "…";
 
 const OVERVIEW_KEYS: &str =
     "q quit  up/down service  l its log, of a failed task first  left/right hosts";
@@ -76,7 +82,13 @@ impl Screen<'_> {
             && self.row < self.rows()
             && width > 0
         {
-            self.buffer.set_stringn(x, y, text, width, style);
+            let text = printable(text);
+            if Span::raw(text.trim_end()).width() <= width {
+                self.buffer.set_stringn(x, y, text, width, style);
+            } else {
+                let (x, y) = self.buffer.set_stringn(x, y, text, width - 1, style);
+                self.buffer.set_stringn(x, y, MORE, 1, style);
+            }
         }
     }
 
@@ -85,10 +97,21 @@ impl Screen<'_> {
         self.row += 1;
     }
 
-    /// A line that separates two parts of the screen.
-    fn header(&mut self, text: &str) {
-        let text = format!("{text:<width$}", width = self.columns());
-        self.line(&text, Style::new().add_modifier(Modifier::REVERSED));
+    /// A line that separates two parts of the screen. `hidden` is the number of rows that the part has no room for.
+    fn header(&mut self, text: &str, hidden: usize) {
+        let (style, columns) = (
+            Style::new().add_modifier(Modifier::REVERSED),
+            self.columns(),
+        );
+        let sign = match hidden {
+            0 => String::new(),
+            _ => format!(" +{hidden} more"),
+        };
+        let width = columns.saturating_sub(sign.len());
+        self.put(0, columns, &" ".repeat(columns), style);
+        self.put(0, width, text, style);
+        self.put(width, sign.len(), &sign, style.add_modifier(Modifier::BOLD));
+        self.row += 1;
     }
 
     fn overview(&mut self, model: &Model) {
@@ -102,6 +125,7 @@ impl Screen<'_> {
         );
         self.put(width + 1, time.len(), &time, Style::new());
         self.row += 1;
+        self.stacks(model);
         let hosts = hosts_that_fit(self.columns());
         let shown = || model.hosts.iter().skip(model.first_host).take(hosts);
         let task_rows = |host: &HostColumn| words(&host.tasks, HOST_WIDTH - GAP).len();
@@ -111,11 +135,24 @@ impl Screen<'_> {
             1 + model.endpoints.len().max(1),
             usize::MAX,
         ];
-        let [services, hosts, endpoints, events] = heights(self.rows() - 2, wanted);
+        let [services, hosts, endpoints, events] = heights(self.rows() - 1 - self.row, wanted);
         self.services(model, services);
         self.hosts(&shown().collect::<Vec<_>>(), hosts, model);
         self.endpoints(model, endpoints);
         self.events(model, events);
+    }
+
+    /// They get at most a third of the rows that the other parts can spare.
+    fn stacks(&mut self, model: &Model) {
+        let room = self.rows().saturating_sub(LEAST.1.into()) / 3;
+        for (position, (text, level)) in model.stacks.iter().enumerate().take(room) {
+            match model.stacks.len() - position {
+                left @ 2.. if position + 1 == room => {
+                    self.line(&format!("+{left} more stacks"), dim())
+                }
+                _ => self.line(text, of(*level)),
+            }
+        }
     }
 
     fn services(&mut self, model: &Model, height: usize) {
@@ -125,9 +162,10 @@ impl Screen<'_> {
             .iter()
             .map(|line| [line.name.as_str(), &line.tasks, &line.state])
             .collect();
-        let widths = widths(["SERVICE", "TASKS", ""], &rows, [30, 30, 0]);
+        let widths = widths(["SERVICE", "TASKS", ""], &rows, [self.columns() / 2, 30, 0]);
         let header = row(["SERVICE", "TASKS", "STATE"], widths);
-        self.header(&format!("  {header}"));
+        let room = height.saturating_sub(1);
+        self.header(&format!("  {header}"), rows.len().saturating_sub(room));
         if rows.is_empty() {
             self.line(
                 "  no services yet: create one with `swarmlet service create`",
@@ -136,7 +174,6 @@ impl Screen<'_> {
         }
         // The selected line stays visible.
         let selected = model.selected();
-        let room = height.saturating_sub(1);
         let first = (selected + 1).saturating_sub(room);
         for (position, cells) in rows.iter().enumerate().skip(first).take(room) {
             let mark = if position == selected { "> " } else { "  " };
@@ -150,7 +187,7 @@ impl Screen<'_> {
     fn hosts(&mut self, hosts: &[&HostColumn], height: usize, model: &Model) {
         let end = self.row + height;
         let top = self.row;
-        self.header("");
+        self.header("", 0);
         for (position, host) in hosts.iter().enumerate() {
             let column = position * HOST_WIDTH;
             let width = HOST_WIDTH - GAP;
@@ -177,8 +214,7 @@ impl Screen<'_> {
                 && let Some((text, _)) = lines.get_mut(3..).and_then(<[_]>::last_mut)
             {
                 let more = format!(" +{surplus} lines");
-                let kept: String = text.chars().take(width - more.len()).collect();
-                *text = kept + &more;
+                *text = fitted(text, width - more.len()) + &more;
             }
             for (offset, (text, style)) in lines.iter().enumerate() {
                 self.row = top + offset;
@@ -217,12 +253,15 @@ impl Screen<'_> {
             "CONNECT",
             "STATE",
         ];
-        let widths = widths(headers, &rows, [12, 24, 8, 10, 8, 8, 0]);
-        self.header(&row(headers, widths));
+        // Only names are cut: a part of a port or of a number would be read as another one.
+        let mut most = [usize::MAX; 7];
+        most[1] = 24;
+        let widths = widths(headers, &rows, most);
+        let room = height.saturating_sub(1);
+        self.header(&row(headers, widths), rows.len().saturating_sub(room));
         if rows.is_empty() {
             self.line("no published ports", dim());
         }
-        let room = height.saturating_sub(1);
         for (cells, line) in rows.iter().zip(&model.endpoints).take(room) {
             let level = if line.failed > 0 {
                 Level::Bad
@@ -235,7 +274,7 @@ impl Screen<'_> {
     }
 
     fn events(&mut self, model: &Model, height: usize) {
-        self.header("EVENTS");
+        self.header("EVENTS", 0);
         let room = height.saturating_sub(1);
         let first = model.events.len().saturating_sub(room);
         for event in model.events.iter().skip(first) {
@@ -246,13 +285,16 @@ impl Screen<'_> {
 
     fn log(&mut self, log: &LogView) {
         let task = log.task();
-        self.header(&format!(
-            "LOG of {} ({} of {}), {}",
-            task.name,
-            log.place(),
-            log.service,
-            task.state
-        ));
+        self.header(
+            &format!(
+                "LOG of {} ({} of {}), {}",
+                task.name,
+                log.place(),
+                log.service,
+                task.state
+            ),
+            0,
+        );
         let (room, width) = (self.rows().saturating_sub(2), self.columns());
         let mut rows: Vec<String> = Vec::new();
         let end = log.end.as_ref().filter(|_| log.below == 0);
@@ -283,10 +325,10 @@ fn hosts_that_fit(columns: usize) -> usize {
 
 /// Widths of the columns of a table: as wide as the widest cell, up to a limit.
 fn widths<const N: usize>(headers: [&str; N], rows: &[[&str; N]], most: [usize; N]) -> [usize; N] {
-    let mut widths = headers.map(|header| header.chars().count());
+    let mut widths = headers.map(|header| printable(header).chars().count());
     for cells in rows {
         for ((width, cell), most) in widths.iter_mut().zip(cells).zip(most) {
-            *width = (*width).max(cell.chars().count().min(most));
+            *width = (*width).max(printable(cell).chars().count().min(most));
         }
     }
     widths
@@ -299,11 +341,25 @@ fn row<const N: usize>(cells: [&str; N], widths: [usize; N]) -> String {
         if position + 1 == N {
             line.push_str(cell);
         } else {
-            let text: String = cell.chars().take(width).collect();
+            let text = fitted(cell, width);
             line.push_str(&format!("{text:<width$}", width = width + GAP));
         }
     }
     line
+}
+
+/// A text of at most `width` characters.
+fn fitted(text: &str, width: usize) -> String {
+    let text = printable(text);
+    match text.chars().count() > width {
+        true => {
+            text.chars()
+                .take(width.saturating_sub(1))
+                .collect::<String>()
+                + MORE
+        }
+        false => text.into_owned(),
+    }
 }
 
 /// Puts names into lines. Names with different levels are on different lines, so that each line has one colour.

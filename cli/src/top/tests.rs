@@ -12,7 +12,7 @@ use swarmlet_lb::status::Status;
 use swarmlet_proto::v1;
 
 use super::feed::{Host, Lists, News};
-use super::model::{Model, Wish};
+use super::model::{Level, Model, Wish};
 use super::screen;
 use crate::output::samples::{self, NOW, node};
 
@@ -132,6 +132,7 @@ fn cluster() -> Lists {
     shop.spec.task.containers[0].image = "whoami:2".to_owned();
     tasks[2].spec = shop.spec.task.clone();
     tasks[2].spec_version = Version(7);
+    tasks[7].restart.failures = 1;
     let failed = tasks.last_mut().unwrap();
     failed.desired = TaskState::Shutdown;
     failed.status.error = Some("exit status 1".to_owned());
@@ -315,4 +316,41 @@ fn what_is_wrong_is_red() {
     model.take(News::Unreachable("the daemon is gone".to_owned()), NOW);
     let shown = rows(&drawn(&model, 80, 24));
     assert_eq!(color(&shown, "OUT OF DATE: the daemon is gone"), Color::Red);
+}
+
+#[test]
+fn nothing_is_left_out_without_a_sign() {
+    let mut model = model();
+    let mut lists = cluster();
+    let more = (4..40).map(|number| service(number, &format!("{}{number}", "long".repeat(20)), 1));
+    lists.services.extend(more);
+    model.take(News::Lists(Box::new(lists)), NOW);
+    let port = "[2001:db8::1234]:65535/udp";
+    model.endpoints = vec![model.endpoints[0].clone(); 30];
+    model.endpoints[0].port = port.to_owned();
+    model.stacks = vec![("stack shop".to_owned(), Level::Good); 9];
+    let shown = text(&drawn(&model, 80, 24));
+    let count = |part: &str| shown.lines().filter(|line| line.contains(part)).count();
+    let has = |part: &str| assert!(shown.contains(part), "no {part:?} in\n{shown}");
+    has(port);
+    has("lon…");
+    has(&format!("+{} more stacks", 9 - count("stack shop")));
+    has(&format!("+{} more\n", 39 - 1 - count("  long")));
+    has(&format!("+{} more\n", 30 - count("/s ")));
+    for height in 0..30 {
+        drawn(&model, 40, height);
+    }
+}
+
+#[test]
+fn text_from_outside_stays_text() {
+    let screen = |foreign: &str| {
+        let mut lists = cluster();
+        lists.nodes[0].node.description.hostname = foreign.to_owned();
+        lists.tasks[8].status.error = Some(foreign.to_owned());
+        let mut model = Model::default();
+        model.take(News::Lists(Box::new(lists)), NOW);
+        text(&drawn(&model, 132, 40))
+    };
+    assert_eq!(screen("a\n\u{1b}\u{202e}"), screen(r"a\n\u001b\u202e"));
 }

@@ -88,11 +88,14 @@ impl Top {
         let screen = Arc::new(Mutex::new(Screen::default()));
         let (mut output, shown) = (child.stdout.take().unwrap(), screen.clone());
         std::thread::spawn(move || {
-            let mut bytes = [0; 4096];
-            // The screen has only ASCII characters, so no character is cut in two.
+            let (mut bytes, mut waiting) = ([0; 4096], Vec::new());
             while let Ok(count @ 1..) = output.read(&mut bytes) {
-                let text = String::from_utf8_lossy(&bytes[..count]);
-                shown.lock().unwrap().write(&text);
+                waiting.extend_from_slice(&bytes[..count]);
+                // A read may end within a character.
+                if let Ok(text) = std::str::from_utf8(&waiting) {
+                    shown.lock().unwrap().write(text);
+                    waiting.clear();
+                }
             }
         });
         let keys = child.stdin.take().unwrap();
@@ -159,9 +162,9 @@ fn a_failed_task_is_seen_and_its_log_is_one_key_away() {
         "2 nodes, leader host1, 2 services",
         "SERVICE  TASKS  STATE",
         "> job",
-        "failed",
+        "crash-loop",
         "exit",
-        "  web      2/2",
+        "  web      2/2    running",
         "host1 leader",
         "host2 worker",
         "%  reserved ",

@@ -189,7 +189,8 @@ async fn managers(client: &Client) -> Result<usize> {
 /// Prints failures, each with the next step below it.
 pub(super) fn report(failures: &Failures<'_>) {
     for (host, Failure { reason, remedy }) in failures {
-        eprintln!("Error: {host}: {reason}\n       -> {remedy}");
+        eprintln!("Error: {host}: {reason}");
+        eprintln!("       -> {remedy}");
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) async fn run(via: &str, command: &Command) -> Result<()> {
         let deployment = client.deploy(&name, &service, &image).await?;
         print(&deployment.stdout)?;
         if !deployment.stderr.is_empty() {
-            eprintln!("{}", deployment.stderr.trim_end());
+            crate::message::lines(deployment.stderr.trim_end());
         }
         ensure!(
             deployment.succeeded,
