@@ -55,6 +55,8 @@ pub struct RoutedListener {
     pub policy: LbPolicy,
     /// Whether endpoints on this node are preferred while they are not clearly busier.
     pub prefer_local: bool,
+    /// Whether clients wait while no endpoint accepts them.
+    pub expects_endpoint: bool,
     /// How the balancer treats the port's clients.
     pub options: PortOptions,
     /// The endpoints that serve the port.
@@ -116,6 +118,7 @@ pub(crate) fn route(
             service: listener.service_name.clone(),
             policy: listener.policy,
             prefer_local: listener.prefer_local,
+            expects_endpoint: listener.expects_endpoint,
             options: listener.options.clone(),
             endpoints: listener
                 .endpoints

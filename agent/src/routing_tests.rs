@@ -34,6 +34,7 @@ fn table(version: u64, endpoints: Vec<Endpoint>) -> Table {
             service_name: "ng".to_owned(),
             policy: LbPolicy::RoundRobin,
             prefer_local: false,
+            expects_endpoint: false,
             options: Default::default(),
             endpoints,
         }],

@@ -30,6 +30,7 @@ fn table() -> Table {
             service_name: "ng".to_owned(),
             policy: LbPolicy::RoundRobin,
             prefer_local: false,
+            expects_endpoint: false,
             options: Default::default(),
             endpoints: vec![endpoint],
         }],

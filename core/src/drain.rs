@@ -3,6 +3,7 @@
 //! A task stops once every balancer uses a table that gives the task no new connections, and the task's
 //! connections have ended. Both conditions have a deadline, so that an unreachable node cannot delay the stop for
 //! ever: a balancer that still sends connections there finds the port closed and chooses another endpoint.
+//! Idle connections between containers are not reported (`network/src/outbound/activity.rs`).
 //!
 //! | node | its balancer counts as |
 //! |---|---|
@@ -105,9 +106,11 @@ fn drained(
         task: &task.id,
         since: draining.since,
         // The listeners of a removed service left the table when it was removed, and later tables do not differ
-        // from that one.
+        // from that one. A task in a network stays in the table until it drains.
         version: match service {
-            Some(service) if service.removing => service.version.min(draining.version),
+            Some(service) if service.removing && task.networks.is_empty() => {
+                service.version.min(draining.version)
+            }
             _ => draining.version,
         },
         now,

@@ -14,9 +14,11 @@
 //!    the container from its table before any manager knows.
 //! 4. A task that is to stop leaves the table first. `core::drain` lets it stop once every ready node has acknowledged
 //!    the table and the task's connections have ended, or after the deadlines.
+//! 5. The table says whether clients that find no task wait for one: see `successor`.
 
 mod containers;
 mod https;
+mod successor;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -73,6 +75,8 @@ pub struct Listener {
     pub policy: LbPolicy,
     /// Whether a balancer prefers tasks on its own node while these are not clearly busier.
     pub prefer_local: bool,
+    /// Whether clients wait while no endpoint accepts them, because a task serves or is about to.
+    pub expects_endpoint: bool,
     /// How the balancer treats the port's clients.
     pub options: PortOptions,
     /// The tasks behind it, sorted by task.
@@ -139,9 +143,7 @@ pub fn is_routable(state: &State, task: &Task) -> bool {
     // A node that has just fallen silent gets no new connections, but its tasks still have the earlier ones.
     let serving = &[NodeState::Ready, NodeState::Unknown];
     let accepts = task_node(state, task, serving).is_some();
-    accepts
-        && (task.status.ports.iter().any(published)
-            || containers::can_be_spared(state, task, serving))
+    accepts && (task.status.ports.iter().any(published) || containers::is_balanced(state, task))
 }
 
 /// The states of nodes whose tasks of a service get connections.
@@ -168,6 +170,9 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port))
         .collect();
     endpoints.sort_by(|a, b| a.task.cmp(&b.task));
+    let is_served = endpoints
+        .iter()
+        .any(|one| one.state == EndpointState::Ready);
     Listener {
         listen: ListenAddress {
             port: port.published,
@@ -178,6 +183,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         service_name: service.spec.name.clone(),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
+        expects_endpoint: is_served || successor::is_expected(state, service),
         options: port.options.clone(),
         endpoints,
     }

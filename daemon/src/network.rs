@@ -379,7 +379,7 @@ impl Owner {
             }
             let close = self
                 .translator
-                .next_close(now)
+                .next_close()
                 .map_or(pause, |at| at.saturating_duration_since(Instant::now()));
             tokio::select! {
                 Ok(()) = given.changed() => {}

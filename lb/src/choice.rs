@@ -5,7 +5,11 @@
 use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    os::fd::BorrowedFd,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use arc_swap::ArcSwap;
@@ -14,7 +18,7 @@ pub use crate::extension::Failure;
 use crate::{
     connection::{MAX_TRIES, Moved},
     health::Outcome,
-    port::{self, Endpoint, Port, find_removed},
+    port::{self, Endpoint, Port, Presence, Wait, find_removed},
     probe::Probing,
     select::EndpointKey,
     shared::Shared,
@@ -46,15 +50,29 @@ struct Known {
 /// The attempt to connect one client to a service.
 #[derive(Debug)]
 pub struct Attempt {
-    shared: Arc<Shared>,
+    chooser: Chooser,
+    to: SocketAddr,
     port: Arc<Port>,
     client: IpAddr,
     tried: Vec<EndpointKey>,
+    wait: Wait,
 }
 
 /// Counts a connection at its endpoint until it is dropped. Drain reports depend on it.
 #[derive(Debug)]
-pub struct Lease(port::Lease);
+pub struct Lease {
+    counted: port::Lease,
+    is_idle: AtomicBool,
+}
+
+/// Whether a drain waits for a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Usage {
+    /// It does. A connection begins like this.
+    Busy,
+    /// It does not.
+    Idle,
+}
 
 /// An endpoint that did not accept connections and has left the rotation. It returns only if the
 /// caller probes it:
@@ -117,6 +135,17 @@ impl Chooser {
     /// Begins to connect a client. Returns `None` if no service has this address.
     #[must_use]
     pub fn attempt(&self, to: SocketAddr, client: IpAddr) -> Option<Attempt> {
+        Some(Attempt {
+            port: self.port(to)?,
+            chooser: self.clone(),
+            to,
+            client,
+            tried: Vec::new(),
+            wait: Wait::default(),
+        })
+    }
+
+    fn port(&self, to: SocketAddr) -> Option<Arc<Port>> {
         let ports = self.0.ports.load();
         let find = |port: u16| {
             ports.get(&ListenAddress {
@@ -125,13 +154,7 @@ impl Chooser {
             })
         };
         let known = find(to.port()).or_else(|| find(ListenAddress::ALL_PORTS))?;
-        let port = Arc::clone(&known.port);
-        Some(Attempt {
-            shared: Arc::clone(&self.0.shared),
-            port,
-            client,
-            tried: Vec::new(),
-        })
+        Some(Arc::clone(&known.port))
     }
 
     /// Endpoints that are draining, or have left the table but still have connections.
@@ -161,27 +184,43 @@ impl Attempt {
             return None;
         }
         let lease = self.port.choose(&self.tried, || Some(self.client));
-        lease.map(Lease)
+        let is_idle = AtomicBool::new(false);
+        lease.map(|counted| Lease { counted, is_idle })
+    }
+
+    /// Lets the client wait after [`Attempt::choose`] has found nothing, as on a published port.
+    /// Returns whether to choose again; otherwise the client must be refused.
+    pub async fn wait(&mut self, client: BorrowedFd<'_>) -> bool {
+        // A later table may have another listener for the address.
+        let port = || self.chooser.port(self.to);
+        let shared = &self.chooser.0.shared;
+        let turn = self.wait.until_turn(port, shared, || Presence::of(client));
+        let Some(port) = turn.await else {
+            return false;
+        };
+        self.port = port;
+        self.tried.clear();
+        true
     }
 
     /// Records that the endpoint has accepted the connection.
     pub fn connected(&self, lease: &Lease) {
-        lease.0.count_connected();
+        lease.counted.count_connected();
         // A successful connect never starts a prober.
         let _ = self
             .port
-            .observe(lease.0.endpoint().key, Outcome::Connected, "");
+            .observe(lease.counted.endpoint().key, Outcome::Connected, "");
     }
 
     /// Records that the endpoint has not accepted the connection. If this was its last chance,
     /// the endpoint leaves the rotation until the returned probe has succeeded.
     pub fn failed(&mut self, lease: Lease, failure: Failure) -> Option<Probe> {
-        let key = lease.0.endpoint().key;
+        let key = lease.counted.endpoint().key;
         self.tried.push(key);
-        lease.0.count_failure();
+        lease.counted.count_failure();
         let outcome = failure.outcome()?;
         let target = self.port.observe(key, outcome, &failure.to_string())?;
-        let (port, shared) = (Arc::clone(&self.port), Arc::clone(&self.shared));
+        let (port, shared) = (Arc::clone(&self.port), Arc::clone(&self.chooser.0.shared));
         Some(Probe(Probing::new(port, shared, target)))
     }
 }
@@ -190,21 +229,37 @@ impl Lease {
     /// The endpoint's id in the table.
     #[must_use]
     pub fn id(&self) -> &str {
-        &self.0.endpoint().id
+        &self.counted.endpoint().id
     }
 
     /// The endpoint's address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.0.endpoint().address
+        self.counted.endpoint().address
     }
 
     /// Counts bytes.
     pub fn count_moved(&self, to_endpoint: u64, to_client: u64) {
-        self.0.count_moved(Moved {
+        self.counted.count_moved(Moved {
             to_endpoint,
             to_client,
         });
+    }
+
+    /// Says whether a drain must wait for the connection from now on.
+    pub fn set_usage(&self, usage: Usage) {
+        let is_idle = usage == Usage::Idle;
+        match (self.is_idle.swap(is_idle, Ordering::Relaxed), is_idle) {
+            (false, true) => self.counted.endpoint().note_idle(),
+            (true, false) => self.counted.endpoint().note_busy(),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.set_usage(Usage::Busy);
     }
 }
 
@@ -266,6 +321,7 @@ mod tests {
             service: "ng".to_owned(),
             policy: Policy::RoundRobin,
             prefer_local: false,
+            expects_endpoint: false,
             accept_proxy: Vec::new(),
             endpoints: vec![table::Endpoint {
                 id: id.to_owned(),

@@ -2,13 +2,15 @@
 //! events in, operations out, no socket, clock or buffer.
 //!
 //! ```text
-//!               +--failed, tries left--+
-//!               v                      |
-//! new ----> connecting --------------> relaying --both ended--> over (closed)
-//!  ^            |                      |
-//!  |            +--no endpoint---------+--error, RST, silence--> over (reset)
-//!  |                                   |
-//! header --none, or none in time-------+
+//!  +--failed, tries left--+
+//!  v                      |
+//! new ---------------> connecting ----> relaying --both ended--> over (closed)
+//!  ^ ^                    |                |
+//!  | |                    | no endpoint    +--error, RST, silence--+
+//!  | |                    v                                        v
+//!  | +---its turn----- waiting --none is expected, or too late--> over (reset)
+//!  |                                                               ^
+//! header --none, or none in time-----------------------------------+
 //! ```
 //!
 //! A client that must send a PROXY header starts at `header`, all others start at
@@ -38,7 +40,7 @@ mod flow;
 pub(crate) mod world;
 
 pub use self::exchange::Finding;
-pub(crate) use self::exchange::{ConnectFailure, Event, Limits, Moved, Operation, Side};
+pub(crate) use self::exchange::{ConnectFailure, Event, Limits, Moved, Operation, Side, Step};
 use self::flow::{Flow, MAX_LIMIT, Phase};
 
 /// Maximum number of connects for one client. More would keep the client waiting
@@ -85,6 +87,12 @@ enum Stage {
     Bypassing,
     /// The connect attempt failed, but the engine still has its socket.
     Abandoning(ConnectFailure),
+    /// No endpoint has accepted the client, or its pause is over.
+    Stranded,
+    /// [`Operation::Wait`] is in progress.
+    Asking,
+    /// The client pauses until `active_at_ms`.
+    Pausing,
     Relaying,
     Failed,
     Over,
@@ -147,7 +155,8 @@ impl Connection {
         match event {
             Event::HeaderReceived { drained } => self.note_header(drained),
             Event::Greeting { bytes } => self.up.greet(bytes),
-            Event::NoEndpoint => self.fail(),
+            Event::NoEndpoint if self.is_connecting() => self.stage = Stage::Stranded,
+            Event::Waited(step) => self.note_waited(step, now_ms),
             Event::Bypassing => {
                 if self.stage == Stage::Connecting {
                     self.stage = Stage::Bypassing;
@@ -199,7 +208,7 @@ impl Connection {
                 self.flow_from(side.other()).blocked();
                 self.peer_mut(side).writable = false;
             }
-            Event::Failed(_) | Event::HeaderRefused => self.fail(),
+            Event::Failed(_) | Event::HeaderRefused | Event::NoEndpoint => self.fail(),
             Event::Timer => self.note_timer(now_ms, limits),
             Event::Inspected(finding) => self.note_finding(finding, now_ms, limits),
         }
@@ -218,10 +227,16 @@ impl Connection {
                 self.touch(now_ms);
                 Some(Operation::Connect)
             }
-            Stage::Header | Stage::Connecting | Stage::Bypassing => self.arm(limits),
+            Stage::Header | Stage::Connecting | Stage::Bypassing | Stage::Pausing => {
+                self.arm(limits)
+            }
+            Stage::Stranded => {
+                self.stage = Stage::Asking;
+                Some(Operation::Wait)
+            }
             Stage::Abandoning(failure) => {
                 let again = self.tries < MAX_TRIES;
-                self.stage = if again { Stage::New } else { Stage::Failed };
+                self.stage = if again { Stage::New } else { Stage::Stranded };
                 self.endpoint = Peer::default();
                 Some(Operation::Abandon(failure))
             }
@@ -230,7 +245,7 @@ impl Connection {
                 self.stage = Stage::Over;
                 Some(Operation::Reset)
             }
-            Stage::Over => None,
+            Stage::Asking | Stage::Over => None,
         }
     }
 
@@ -332,11 +347,30 @@ impl Connection {
             | Stage::Connecting
             | Stage::Bypassing
             | Stage::Abandoning(_)
+            | Stage::Stranded
+            | Stage::Asking
+            | Stage::Pausing
                 if side == Side::Client =>
             {
                 self.fail();
             }
             _ => {}
+        }
+    }
+
+    fn note_waited(&mut self, step: Step, now_ms: u64) {
+        if self.stage != Stage::Asking {
+            return;
+        }
+        self.armed_for_ms = 0;
+        match step {
+            Step::Connect => (self.stage, self.tries) = (Stage::New, 0),
+            Step::Pause(pause) => {
+                self.stage = Stage::Pausing;
+                let pause_ms = u32::try_from(pause.as_millis()).unwrap_or(u32::MAX);
+                self.active_at_ms = now_ms + u64::from(pause_ms.max(1));
+            }
+            Step::GiveUp => self.fail(),
         }
     }
 
@@ -384,13 +418,19 @@ impl Connection {
         match self.stage {
             Stage::Connecting | Stage::Bypassing => self.abandon(ConnectFailure::Unanswered),
             Stage::Header => self.fail(),
+            Stage::Pausing => self.stage = Stage::Stranded,
             Stage::Relaying if now_ms >= self.active_at_ms + limits.idle_ms => self.fail(),
             Stage::Relaying => match self.inspection {
                 Inspection::Due => self.inspection = Inspection::Wanted,
                 Inspection::Wanted | Inspection::UnderWay => {}
                 Inspection::Quiet => self.fail(),
             },
-            Stage::New | Stage::Abandoning(_) | Stage::Failed | Stage::Over => {}
+            Stage::New
+            | Stage::Abandoning(_)
+            | Stage::Stranded
+            | Stage::Asking
+            | Stage::Failed
+            | Stage::Over => {}
         }
     }
 
@@ -444,6 +484,9 @@ impl Connection {
         }
         if self.stage == Stage::Bypassing {
             return self.active_at_ms + limits.bypass_ms;
+        }
+        if self.stage == Stage::Pausing {
+            return self.active_at_ms;
         }
         let idle_until = self.active_at_ms + limits.idle_ms;
         let half_closed = self.up.phase == Phase::Ended || self.down.phase == Phase::Ended;

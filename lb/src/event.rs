@@ -51,7 +51,8 @@ pub enum Event {
     /// The balancer has stopped listening and exits when its connections have
     /// ended.
     ShuttingDown,
-    /// This subscriber was too slow and missed events: ask for the status.
+    /// This subscriber was too slow and missed events, or something has changed that has no
+    /// event of its own: ask for the status.
     Missed {
         /// Number of missed events.
         count: u64,
@@ -75,6 +76,12 @@ impl Hub {
         tracing::debug!(?event, "event");
         // An error only means that there are no subscribers.
         let _ = self.0.send(event);
+    }
+
+    /// Makes subscribers ask for the status. A new kind of event would end the connection of
+    /// a daemon of an earlier release.
+    pub(crate) fn publish_change(&self) {
+        self.publish(Event::Missed { count: 0 });
     }
 
     pub(crate) fn subscribe(&self) -> Subscription {

@@ -31,7 +31,7 @@
 //! | event | effect |
 //! |---|---|
 //! | a name has no listener or no usable certificate | the handshake fails with `unrecognized_name`; other names work |
-//! | no endpoint is ready; none can be connected to | 503; 502 |
+//! | no endpoint is ready; none can be connected to | the request waits if the table expects one (`port/wait.rs`); then 503; 502 |
 //! | an endpoint closes a kept connection as a request is sent | the request is repeated if it was not sent, or is idempotent without a body; otherwise 502. Kept connections expire after about 1 s, before common servers close them. |
 //! | an endpoint drains | its idle connections close at once, the others after their responses |
 //! | the balancer is replaced | HTTP/2 clients get GOAWAY. HTTP/1.1 clients get `Connection: close` with the next response, or a close after 3 s of silence. Tunnels continue. Session tickets are lost: their key belongs to the process. |

@@ -15,7 +15,7 @@
 //!
 //! * [`table`]: the balancer's input, published ports and their endpoints;
 //! * `select` and `health`: pure decisions, which endpoint is next and which one is ejected;
-//! * `port`: one published port, with its choices and counters;
+//! * `port`: one published port, with its choices and counters, and clients that wait for an endpoint;
 //! * `balancer`: the task that owns the table and the listeners;
 //! * `connection`: one forwarded connection as a pure state machine;
 //! * `engine`: the data path, threads that run these state machines on real sockets; another

@@ -7,20 +7,25 @@
 
 mod endpoint;
 mod times;
+mod wait;
 
 use std::{
     collections::HashMap,
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
+    time::Instant,
 };
 
 use arc_swap::{ArcSwap, Guard};
 
-use self::endpoint::Counters;
-pub(crate) use self::endpoint::{Endpoint, Lease, find_removed};
+use self::{endpoint::Counters, wait::Gap};
+pub(crate) use self::{
+    endpoint::{Endpoint, Lease, find_removed},
+    wait::{Presence, Wait},
+};
 use crate::{
     clock::now_ms,
     event::{Event, Hub},
@@ -43,6 +48,7 @@ pub(crate) struct Port {
     unserved: AtomicU64,
     refused: AtomicU64,
     shed: AtomicU64,
+    waiting: AtomicUsize,
     /// Separate from the choice, because it is needed before an endpoint is
     /// chosen.
     edge: ArcSwap<Edge>,
@@ -67,6 +73,7 @@ struct Choice {
     /// In the order of the table.
     endpoints: Vec<EndpointKey>,
     tracked: HashMap<EndpointKey, Tracked>,
+    gap: Gap,
 }
 
 #[derive(Debug)]
@@ -103,6 +110,7 @@ impl Port {
             unserved: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             shed: AtomicU64::new(0),
+            waiting: AtomicUsize::new(0),
             edge: ArcSwap::default(),
             events,
             choice: Mutex::new(Choice {
@@ -111,6 +119,7 @@ impl Port {
                 rotation: Rotation::new(random()),
                 endpoints: Vec::new(),
                 tracked: HashMap::new(),
+                gap: Gap::default(),
             }),
         }
     }
@@ -132,6 +141,7 @@ impl Port {
         }
         let mut guard = self.lock();
         let choice = &mut *guard;
+        let before = choice.ready();
         let mut known: HashMap<_, _> = choice
             .tracked
             .drain()
@@ -177,6 +187,10 @@ impl Port {
             choice.tracked.insert(key, tracked);
         }
         choice.rotation.update(&choice.candidates());
+        let ready = [&before[..], &choice.ready()];
+        choice
+            .gap
+            .update(listener.expects_endpoint, ready, Instant::now());
         for tracked in choice.tracked.values() {
             match tracked.state {
                 EndpointState::Ready => tracked.endpoint.stay(),
@@ -198,6 +212,7 @@ impl Port {
         let mut choice = self.lock();
         choice.endpoints.clear();
         choice.rotation.update(&[]);
+        choice.gap = Gap::default();
         let removed: Vec<_> = choice.tracked.drain().map(|(_, t)| t.endpoint).collect();
         for endpoint in &removed {
             endpoint.leave();
@@ -259,6 +274,9 @@ impl Port {
         let tracked = choice.tracked.get_mut(&key)?;
         if tracked.state == EndpointState::Draining {
             return None;
+        }
+        if outcome == Outcome::Connected {
+            choice.gap.end();
         }
         let endpoint = &tracked.endpoint;
         tracked.silent = outcome == Outcome::Unanswered;
@@ -490,6 +508,16 @@ impl Choice {
         let mates = self.tracked.values().filter(is_mate);
         let mates = mates.map(|tracked| tracked.endpoint.key);
         Some(mates.chain(tried.iter().copied()).collect())
+    }
+
+    /// The endpoints that the table marks as ready.
+    fn ready(&self) -> Vec<EndpointKey> {
+        let listed = self
+            .endpoints
+            .iter()
+            .filter_map(|key| self.tracked.get(key));
+        let ready = listed.filter(|tracked| tracked.state == EndpointState::Ready);
+        ready.map(|tracked| tracked.endpoint.key).collect()
     }
 
     fn candidates(&self) -> Vec<Candidate> {

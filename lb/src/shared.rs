@@ -195,7 +195,12 @@ impl Room {
     /// Reserves a place for an additional connection to an endpoint. The last quarter is left to
     /// new clients.
     pub(crate) fn take_spare(self: &Arc<Self>) -> Option<Permit> {
-        (self.taken() < self.limit() / 4 * 3).then(|| self.take())?
+        self.has_spare().then(|| self.take())?
+    }
+
+    /// Whether less than three quarters of the places are taken.
+    pub(crate) fn has_spare(&self) -> bool {
+        self.taken() < self.limit() / 4 * 3
     }
 
     pub(crate) fn limit(&self) -> usize {

@@ -130,6 +130,9 @@ pub struct ListenerStatus {
     /// memory, and these held the most.
     #[serde(default)]
     pub shed: u64,
+    /// Clients that wait for an endpoint now.
+    #[serde(default)]
+    pub waiting: u64,
     /// Fewer than half of the endpoints answer, so ejections are ignored and all endpoints
     /// are used.
     #[serde(default)]
@@ -246,7 +249,7 @@ pub struct RemovedEndpoint {
     pub id: String,
     /// Address that its connections go to.
     pub address: SocketAddr,
-    /// Number of remaining connections.
+    /// Number of remaining connections, without those that the extension has marked as idle.
     pub active: u64,
 }
 

@@ -104,12 +104,16 @@ pub struct Listener {
     /// connections than the others.
     #[serde(default)]
     pub prefer_local: bool,
+    /// Whether clients wait while no endpoint accepts them, instead of being reset at once. See
+    /// [`Timeouts::successor`](crate::Timeouts::successor).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_endpoint: bool,
     /// Clients from these networks must send a PROXY header with the original
     /// client's address. A header from any other client is treated as data.
     #[serde(default)]
     pub accept_proxy: Vec<Network>,
     /// Destinations of the connections. With an empty list, the port stays open
-    /// and every connection is reset.
+    /// and every connection waits or is reset.
     pub endpoints: Vec<Endpoint>,
     /// Listeners with TLS can share `listen` if they have different names and the same
     /// `accept_proxy`.
@@ -418,6 +422,7 @@ mod tests {
             service: service.to_owned(),
             policy: Policy::RoundRobin,
             prefer_local: false,
+            expects_endpoint: false,
             accept_proxy: Vec::new(),
             endpoints,
             tls: None,

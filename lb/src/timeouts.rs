@@ -11,6 +11,10 @@ pub struct Timeouts {
     /// For a connect through the extension, which limits the time itself and reports each result.
     /// This limit applies only if it does not.
     pub bypass: Duration,
+    /// How long a client waits for an endpoint that the table expects.
+    pub successor: Duration,
+    /// How long a port without a usable endpoint lets clients wait.
+    pub gap: Duration,
     /// For the complete PROXY header of a client that must send one.
     pub proxy_header: Duration,
     /// For a client's TLS handshake.
@@ -43,11 +47,18 @@ pub struct Timeouts {
     pub bind_retry: Duration,
 }
 
+impl Timeouts {
+    /// The default of `gap`: enough for a drain, a stop and a start, each with its default limit.
+    pub const GAP: Duration = Duration::from_secs(60);
+}
+
 impl Default for Timeouts {
     fn default() -> Self {
         Self {
             connect: Duration::from_millis(250),
             bypass: Duration::from_secs(30),
+            successor: Duration::from_secs(30),
+            gap: Self::GAP,
             proxy_header: Duration::from_secs(5),
             handshake: Duration::from_secs(10),
             request: Duration::from_secs(75),

@@ -93,7 +93,7 @@
 //! | daemon stops, or all managers are lost | none: the table, program and routes stay. If a task ends, the relay skips it after a failed attempt. |
 //! | upgrade of the relay | none: both processes accept from the same sockets, and the old one finishes its connections |
 //! | relay crashes | its connections are reset. New ones wait in the queue until the daemon has started another relay. |
-//! | update of a service's only task | its ports stay open, and new connections wait up to 30 s for the successor |
+//! | update of a service's only task | it drains, except for idle connections (`outbound/activity.rs`). Its ports stay open, and new connections wait for the successor like clients of published ports. |
 //! | engine restarts | containers keep their addresses. With live-restore, their connections continue. |
 //! | `docker system prune` | the agent creates the network again before it starts a task |
 //! | `iptables -F` | connections through the relay continue. Those to task addresses on the same host stall until the daemon has restored a rule for each bridge, within 10 s. |

@@ -1,15 +1,15 @@
 //! Brings connections of this host's containers to their tasks.
 
+mod activity;
 mod published;
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
-use std::time::Duration;
 
-use swarmlet_lb::choice::{Attempt, Chooser, Failure, Lease, Probe};
+use swarmlet_lb::choice::{Chooser, Failure, Lease, Probe};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
 use tokio_util::task::TaskTracker;
 
 use crate::carry::{Ended, carry, forward};
@@ -21,13 +21,8 @@ use crate::socket;
 use crate::table::{ALL_PORTS, Task};
 use crate::tables::Tables;
 use crate::wire::{Answer, Kind, Request};
+use activity::Activity;
 pub(crate) use published::Published;
-
-/// How long a client waits for a service's next task, if the port is open but no task accepts the
-/// connection.
-const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a waiting client tries again while nothing changes.
-const TRY_EVERY: Duration = Duration::from_millis(500);
 
 /// Takes the connections of containers.
 pub(crate) struct Outbound {
@@ -120,13 +115,24 @@ impl Outbound {
     }
 
     async fn serve_service(self: &Arc<Self>, client: TcpStream, source: &End, to: SocketAddrV4) {
-        let Some((path, lease)) = self.connect_service(source, to).await else {
+        let Some((path, lease)) = self.connect_service(&client, source, to).await else {
             return socket::reset(client);
         };
-        let moved = |sent, received| lease.count_moved(sent as u64, received as u64);
-        match path {
-            Path::Local(server) => carry_local(client, server, moved).await,
-            Path::Remote(link) => carry_remote(client, link, moved).await,
+        let activity = Activity::new(|usage| lease.set_usage(usage));
+        let moved = |sent, received| {
+            lease.count_moved(sent as u64, received as u64);
+            activity.note(received);
+        };
+        let carried = async {
+            match path {
+                Path::Local(server) => carry_local(client, server, moved).await,
+                Path::Remote(link) => carry_remote(client, link, moved).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = carried => {}
+            never = activity.watch() => match never {},
         }
     }
 
@@ -134,13 +140,13 @@ impl Outbound {
     /// open, the only task is being replaced: the client waits for the next one.
     async fn connect_service(
         self: &Arc<Self>,
+        client: &TcpStream,
         source: &End,
         to: SocketAddrV4,
     ) -> Option<(Path, Lease)> {
-        let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
-        let mut changes = self.tables.changes();
+        let from = IpAddr::V4(*source.address.ip());
+        let mut attempt = self.chooser.attempt(to.into(), from)?;
         loop {
-            let mut attempt = self.attempt(source, to)?;
             while let Some(lease) = attempt.choose() {
                 match self.connect(source, &lease, to.port()).await {
                     Ok(path) => {
@@ -154,19 +160,10 @@ impl Outbound {
                     }
                 }
             }
-            if Instant::now() >= deadline {
+            if !attempt.wait(client.as_fd()).await {
                 return None;
             }
-            // The next task is ready with another table, or one that has refused accepts again. The
-            // table exists as long as this relay, so a change is no error.
-            let _ = timeout(TRY_EVERY, changes.changed()).await;
         }
-    }
-
-    /// Returns `None` if the port is closed.
-    fn attempt(&self, source: &End, to: SocketAddrV4) -> Option<Attempt> {
-        let client = IpAddr::V4(*source.address.ip());
-        self.chooser.attempt(to.into(), client)
     }
 
     async fn connect(&self, source: &End, lease: &Lease, port: u16) -> Result<Path, Failure> {

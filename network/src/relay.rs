@@ -466,6 +466,8 @@ fn listeners(table: &Table) -> Vec<Listener> {
                 service: service.name.clone(),
                 policy: service.policy,
                 prefer_local: service.prefer_local,
+                // The daemon closes the port if no task is expected.
+                expects_endpoint: true,
                 accept_proxy: Vec::new(),
                 endpoints: endpoints(service, &table.node, port),
                 tls: None,

@@ -309,6 +309,39 @@ async fn a_client_waits_for_the_successor_of_the_only_task() {
     exchange(client, accepted.await.unwrap().0).await;
 }
 
+#[tokio::test]
+async fn a_drain_waits_for_requests_and_not_for_idle_connections() {
+    let mut cluster = Cluster::start(10).await;
+    // One on each host. Each client has sent a request.
+    let mut open = [cluster.reach().await, cluster.reach().await];
+    for task in cluster.tasks() {
+        task.state = TaskState::Draining;
+    }
+    cluster.apply().await;
+    let control = &mut cluster.nodes[0].client;
+    let mut events = control.events().await.unwrap();
+    // Like the daemon, this asks only after an event.
+    let mut reported = async |expected: u64| loop {
+        timeout(PATIENCE, events.next()).await.unwrap().unwrap();
+        let leaving = control.summary().await.unwrap().leaving;
+        if leaving.iter().map(|one| one.active).sum::<u64>() == expected {
+            return;
+        }
+    };
+    for (_, client, server, _) in &mut open {
+        server.write_u8(1).await.unwrap();
+        client.read_u8().await.unwrap();
+    }
+    reported(0).await;
+    for (busy, (_, client, server, _)) in (1..).zip(&mut open) {
+        client.write_u8(2).await.unwrap();
+        server.read_u8().await.unwrap();
+        reported(busy).await;
+    }
+    drop(open);
+    reported(0).await;
+}
+
 /// The table does not know yet that the task has ended.
 #[tokio::test]
 async fn a_client_waits_while_no_task_accepts_connections() {
@@ -367,6 +400,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
         service: "db".to_owned(),
         policy: lb::Policy::default(),
         prefer_local: false,
+        expects_endpoint: false,
         accept_proxy: Vec::new(),
         endpoints: vec![lb::Endpoint {
             id: "db2".to_owned(),

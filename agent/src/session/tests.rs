@@ -103,6 +103,7 @@ fn serving(task: &Task) -> Kind {
         service_name: task.service_name.clone(),
         policy: LbPolicy::RoundRobin,
         prefer_local: false,
+        expects_endpoint: false,
         options: Default::default(),
         endpoints: vec![endpoint(task, 1), endpoint(&fake::task(6, |_| {}), 3)],
     };

@@ -4,7 +4,7 @@ mod json;
 
 use std::time::Duration;
 
-use swarmlet_core::model::Timestamp;
+use swarmlet_core::model::{TaskId, Timestamp};
 use swarmlet_lb::settings::{Format, InForce};
 use swarmlet_lb::status::{
     ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, RemovedEndpoint, Status,
@@ -29,9 +29,6 @@ const HEADERS: [&str; 11] = [
     "FAILED",
     "CONNECT P50/P99",
 ];
-
-/// Displayed length of an endpoint's name, the same as for other identifiers.
-const NAME_LEN: usize = 12;
 
 /// One line for each process, the listening one first; then the settings of the listening
 /// process; then one line for each of its ports and endpoints.
@@ -147,6 +144,7 @@ fn listener_rows(listener: &ListenerStatus, now: Timestamp) -> Vec<Vec<String>> 
         None => format!("TLS for {}", listener.names.join(", ")),
     };
     for (count, what) in [
+        (listener.waiting, "waiting"),
         (listener.unserved, "unserved"),
         (listener.refused, "refused"),
         (listener.shed, "shed"),
@@ -199,8 +197,12 @@ fn removed_row(port: String, removed: &RemovedEndpoint) -> Vec<String> {
     row
 }
 
+/// Only a task's identifier is shortened. A stand-alone balancer has addresses, or names from its file.
 fn name(id: &str) -> String {
-    id.chars().take(NAME_LEN).collect()
+    match TaskId::parse(id) {
+        Ok(task) => task.short().to_owned(),
+        Err(_) => id.to_owned(),
+    }
 }
 
 fn condition(endpoint: &EndpointStatus, now: Timestamp) -> String {
@@ -295,6 +297,13 @@ mod tests {
         );
     }
 
+    #[test]
+    fn names_of_a_stand_alone_balancer_are_complete() {
+        for id in ["192.168.100.200:8080", "backend-frankfurt-1"] {
+            assert_eq!(name(id), id);
+        }
+    }
+
     fn traffic(active: u64) -> Traffic {
         Traffic {
             active,
@@ -332,6 +341,7 @@ mod tests {
             unserved: 0,
             refused: 7,
             shed: u64::from(port == 81),
+            waiting: 0,
             panicking: port == 80,
             traffic: traffic(2),
             connect_times: ConnectTimes::default(),
@@ -376,7 +386,7 @@ mod tests {
                     80,
                     None,
                     vec![
-                        endpoint("0123456789abcdefghi", EndpointCondition::Ready, ""),
+                        endpoint("0123456789abcdefghijklmno", EndpointCondition::Ready, ""),
                         endpoint("b", EndpointCondition::Ejected, "connection refused"),
                     ],
                 ),

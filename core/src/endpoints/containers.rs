@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::{serving_nodes, task_node};
+use super::{serving_nodes, successor, task_node};
 use crate::model::{
     Cidr, LbPolicy, Network, NetworkId, NodeId, NodeState, Service, ServiceId, Task, TaskId,
     TaskState,
@@ -49,6 +49,8 @@ pub struct NetworkService {
     pub policy: LbPolicy,
     /// Whether tasks on the client's node are preferred.
     pub prefer_local: bool,
+    /// As [`Listener::expects_endpoint`](super::Listener). `None` in tables of earlier releases.
+    pub expects_endpoint: Option<bool>,
     /// Its tasks in this network. A task is listed as soon as it has a node, so that every node knows the owner of its
     /// address.
     pub tasks: Vec<NetworkTask>,
@@ -125,6 +127,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
     }
     let mut addresses = service.addresses.iter();
     let address = addresses.find(|own| own.network == network.id);
+    let is_served = tasks.iter().any(|one| one.state == NetworkTaskState::Ready);
     Some(NetworkService {
         id: service.id.clone(),
         name: service.spec.name.clone(),
@@ -132,6 +135,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
         address: address.map(|own| own.address),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
+        expects_endpoint: Some(is_served || successor::is_expected(state, service)),
         tasks,
     })
 }
@@ -162,17 +166,11 @@ fn progress(state: &State, task: &Task, serving: &[NodeState]) -> NetworkTaskSta
     }
 }
 
-/// Whether other containers may have connections to a task that another task could take over. If there is none, a drain
-/// would only delay the successor.
-pub(super) fn can_be_spared(state: &State, task: &Task, serving: &[NodeState]) -> bool {
+/// Whether relays may have connections to a task through the address of its service. Connections to the task's own
+/// address are not counted: those of its own host pass no relay.
+pub(super) fn is_balanced(state: &State, task: &Task) -> bool {
     let has_address = |service: &Service| !service.addresses.is_empty();
-    let takes_over = |other: &Task| {
-        let is_ready = || progress(state, other, serving) == NetworkTaskState::Ready;
-        // The task of another slot may listen at any moment. A successor in this slot may wait for this task's end.
-        other.id != task.id && (other.listens() || other.slot != task.slot) && is_ready()
-    };
     !task.networks.is_empty()
         && task.listens()
         && state.service(&task.service).is_some_and(has_address)
-        && state.tasks_of(&task.service).any(takes_over)
 }

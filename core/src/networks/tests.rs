@@ -575,13 +575,39 @@ fn drains(listening: &[Option<u16>], edit: impl FnOnce(&mut ServiceSpec), stops:
 }
 
 #[test]
-fn a_task_drains_if_another_one_can_take_over_its_connections() {
+fn a_task_drains_if_containers_reach_it_through_its_service() {
     let port = Some(5432);
     assert!(drains(&[port, port], |_| {}, false));
-    assert!(!drains(&[port], |_| {}, false), "it is the only one");
-    assert!(!drains(&[port, port], |_| {}, true), "the other one stops");
+    assert!(drains(&[port], |_| {}, false), "it is the only one");
+    assert!(drains(&[port, port], |_| {}, true), "the other one stops");
     assert!(!drains(&[None, port], |_| {}, false));
     assert!(drains(&[port, None], |_| {}, false), "the other one starts");
     let to_tasks = |spec: &mut ServiceSpec| spec.lb.endpoint_mode = Some(EndpointMode::Dnsrr);
     assert!(!drains(&[port, port], to_tasks, false));
+}
+
+#[test]
+fn containers_wait_for_a_restart_and_a_removed_task_drains_by_a_later_table() {
+    let mut world = world(1);
+    create_default(&mut world);
+    world.ok(create(1, spec("db", 1)));
+    let expects = |world: &World| derive(&world.state).networks[0].services[0].expects_endpoint;
+    let first = place(&mut world).remove(0);
+    assert_eq!(expects(&world), Some(false));
+    world.run_all();
+    world.report(&first.id, TaskState::Failed);
+    assert_eq!(expects(&world), Some(true), "the table lists no task");
+
+    let task = place(&mut world).remove(0);
+    world.run_all();
+    world.ok(Command::RemoveService { id: service_id(1) });
+    let removal = world.state.version();
+    world.ok(Command::DrainTask { id: task.id });
+    for (version, expected) in [(removal, 0), (world.state.version(), 1)] {
+        let mut acks = crate::drain::Acks::default();
+        let active = Default::default();
+        acks.hear(&node_id(1), crate::drain::NodeAck { version, active });
+        let stopped = crate::drain::advance(&world.state, &acks, world.now);
+        assert_eq!(stopped.len(), expected);
+    }
 }

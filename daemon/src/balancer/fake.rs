@@ -150,6 +150,7 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
         service: "ng".to_owned(),
         policy: Default::default(),
         prefer_local: false,
+        expects_endpoint: false,
         accept_proxy: Vec::new(),
         endpoints: endpoints.split_whitespace().map(endpoint).collect(),
         tls: None,

@@ -71,6 +71,7 @@ fn listener(
         service: listener.service.clone(),
         policy: policy(listener.policy),
         prefer_local: listener.prefer_local,
+        expects_endpoint: listener.expects_endpoint,
         accept_proxy: accept_proxy.iter().map(network).collect(),
         endpoints: endpoints.collect(),
         tls: tls.as_ref().map(|tls| table::Tls {

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use swarmlet_agent::network::{NodeNetworks, OwnTask, bridge, interface};
 use swarmlet_core::endpoints::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState};
 use swarmlet_core::model::{Cidr, LbPolicy, NetworkId, ServiceId, TaskNetwork};
+use swarmlet_lb::Timeouts;
 use swarmlet_lb::table::Policy;
 use swarmlet_network::kernel::{Bridge, Wanted};
 use swarmlet_network::table::{Network, Peer, Range, Service, Table, Task, TaskState};
 
 /// How long a port stays open after the last ready task has closed it. Clients of a service whose
 /// only task is being replaced wait for the successor instead of being refused.
-const KEEP_OPEN: Duration = Duration::from_secs(30);
+const KEEP_OPEN: Duration = Timeouts::GAP;
 
 /// Converts a balancing policy.
 pub(crate) fn policy(policy: LbPolicy) -> Policy {
@@ -52,8 +53,8 @@ pub(super) struct Translator {
     open: BTreeMap<(NetworkId, ServiceId), Ports>,
 }
 
-/// When a ready task was last seen to listen on each port.
-type Ports = BTreeMap<u16, Instant>;
+/// Since when no ready task listens on each port; `None` while one does.
+type Ports = BTreeMap<u16, Option<Instant>>;
 
 impl Translator {
     pub(super) fn table(
@@ -71,7 +72,7 @@ impl Translator {
                 let services = network.services.iter().map(|service| {
                     let tasks = tasks(networks, service);
                     let key = (network.id.clone(), service.id.clone());
-                    let open = open_ports(&tasks, before.get(&key), now);
+                    let open = open_ports(service, &tasks, before.get(&key), now);
                     let ports = open.keys().copied().collect();
                     self.open.insert(key, open);
                     translate_service(service, ports, tasks)
@@ -99,10 +100,8 @@ impl Translator {
     }
 
     /// When the next port closes, unless a task opens it again.
-    pub(super) fn next_close(&self, now: Instant) -> Option<Instant> {
-        let seen = self.open.values().flat_map(BTreeMap::values);
-        // Ports on which a task listens were seen just now.
-        let waiting = seen.filter(|&&at| at < now);
+    pub(super) fn next_close(&self) -> Option<Instant> {
+        let waiting = self.open.values().flat_map(BTreeMap::values).flatten();
         waiting.min().map(|&at| at + KEEP_OPEN)
     }
 }
@@ -118,14 +117,21 @@ fn name_servers(networks: &NodeNetworks) -> BTreeMap<String, Vec<IpAddr>> {
 
 /// The open ports of a service: those on which a ready task listens, and for a while those that a
 /// successor is expected to open.
-fn open_ports(tasks: &[Task], before: Option<&Ports>, now: Instant) -> Ports {
+fn open_ports(
+    service: &NetworkService,
+    tasks: &[Task],
+    before: Option<&Ports>,
+    now: Instant,
+) -> Ports {
     let ready = tasks.iter().filter(|task| task.state == TaskState::Ready);
     let listening = ready.flat_map(|task| &task.listening);
-    let mut open: Ports = listening.map(|&port| (port, now)).collect();
-    let has_successor = tasks.iter().any(|task| task.state != TaskState::Draining);
-    for (&port, &at) in before.into_iter().flatten() {
-        if has_successor && now.duration_since(at) < KEEP_OPEN {
-            open.entry(port).or_insert(at);
+    let mut open: Ports = listening.map(|&port| (port, None)).collect();
+    let is_listed = || tasks.iter().any(|task| task.state != TaskState::Draining);
+    let has_successor = service.expects_endpoint.unwrap_or_else(is_listed);
+    for (&port, &since) in before.into_iter().flatten() {
+        let since = since.unwrap_or(now);
+        if has_successor && now.duration_since(since) < KEEP_OPEN {
+            open.entry(port).or_insert(Some(since));
         }
     }
     open

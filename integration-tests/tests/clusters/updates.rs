@@ -9,6 +9,7 @@ mod grace;
 mod health;
 mod images;
 mod no_connection_lost;
+mod one_replica;
 mod placement;
 mod ports;
 mod restart;

@@ -179,6 +179,7 @@ impl Published {
             unserved: port.unserved(),
             refused: port.refused(),
             shed: port.shed(),
+            waiting: port.waiting() as u64,
             panicking: port.is_panicking(),
             traffic: port.traffic(),
             connect_times: port.connect_times(),

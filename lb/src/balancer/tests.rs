@@ -36,6 +36,7 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
         service: "ng".to_owned(),
         policy: Policy::RoundRobin,
         prefer_local: false,
+        expects_endpoint: false,
         accept_proxy: Vec::new(),
         endpoints: Vec::new(),
         tls: None,

@@ -44,6 +44,16 @@ pub enum Finding {
     Dead,
 }
 
+/// What a client does next whose connects have all failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Try the endpoints again.
+    Connect,
+    /// Ask again after this time.
+    Pause(Duration),
+    GiveUp,
+}
+
 /// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
@@ -57,6 +67,8 @@ pub(crate) enum Event {
     Greeting { bytes: u16 },
     /// No endpoint is left to connect to.
     NoEndpoint,
+    /// Result of [`Operation::Wait`].
+    Waited(Step),
     /// The connect goes through the extension, which reports its result.
     Bypassing,
     /// The endpoint is connected and accepts bytes.
@@ -103,6 +115,8 @@ pub(crate) enum Operation {
     Connect,
     /// Close the socket of the failed connect attempt, for this reason.
     Abandon(ConnectFailure),
+    /// No endpoint has accepted the client: ask whether it waits for one. *
+    Wait,
     /// Receive up to `limit` bytes. Bytes that must be sent before them are sent together
     /// with them. If such bytes exist and there is nothing to receive, the operation still
     /// completes at once with [`Event::ReceiveBlocked`]: a client may wait for the

@@ -117,6 +117,7 @@ struct World {
     held_for_client: u64,
     held_for_endpoint: u64,
     connects: u32,
+    waits: u32,
     is_connected: bool,
     moved: Moved,
     spoken: Moved,
@@ -146,6 +147,7 @@ impl World {
             held_for_client: 0,
             held_for_endpoint: 0,
             connects: 0,
+            waits: 0,
             is_connected: false,
             moved: Moved::default(),
             spoken: Moved::default(),
@@ -249,6 +251,17 @@ impl World {
                 assert!(self.connects <= 3);
             }
             Abandon(_) => self.is_connected = false,
+            Operation::Wait => {
+                assert!(!self.is_connected);
+                // The client waits once, and tries again.
+                let step = match self.waits {
+                    0 => super::Step::Pause(std::time::Duration::from_millis(50)),
+                    1 => super::Step::Connect,
+                    _ => super::Step::GiveUp,
+                };
+                (self.waits, self.connects) = (self.waits + 1, 0);
+                self.tell(Event::Waited(step));
+            }
             Receive { from, limit } => self.receive(from, limit),
             Send { to } => self.send(to),
             SendLast { to } => {
@@ -356,6 +369,9 @@ impl World {
     /// Lets the peers read all bytes and end in order, and checks that they get
     /// all bytes and then the end.
     fn finish(&mut self) {
+        if self.waits == 1 {
+            self.take(&Step::Wait(50));
+        }
         for _ in 0..4 {
             for side in [Client, Endpoint] {
                 self.take(&Step::Connect(true));

@@ -30,6 +30,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
         service: "ng".to_owned(),
         policy: Policy::RoundRobin,
         prefer_local: false,
+        expects_endpoint: false,
         accept_proxy: Vec::new(),
         endpoints: vec![table::Endpoint {
             id: "a".to_owned(),

@@ -10,7 +10,7 @@ use crate::{
     connection::MAX_TRIES,
     extension::{Connecting, Failure},
     health::Outcome,
-    port::{Lease, Port},
+    port::{Lease, Port, Presence, Wait},
     probe::{self, Way},
     proxy::{self, Addresses},
     select::EndpointKey,
@@ -26,6 +26,7 @@ pub(super) struct Dial<'a> {
     failed: Vec<EndpointKey>,
     refused: Vec<EndpointKey>,
     error: Option<ConnectError>,
+    wait: Wait,
 }
 
 impl<'a> Dial<'a> {
@@ -37,22 +38,40 @@ impl<'a> Dial<'a> {
             failed: Vec::new(),
             refused: Vec::new(),
             error: None,
+            wait: Wait::default(),
         }
     }
 
-    /// The next endpoint. Fails if there is none, or after several failed connects.
-    pub(super) fn choose(&mut self) -> Result<Lease, Refusal> {
-        let source = || Some(self.addresses.source.ip());
-        if self.failed.len() < usize::from(MAX_TRIES)
-            && let Some(lease) = self.port.choose_again(&self.failed, &self.refused, source)
-        {
-            return Ok(lease);
+    /// The next endpoint. If there is none, or after several failed connects, this waits for one
+    /// or fails. `client` is watched meanwhile.
+    pub(super) async fn choose(&mut self, client: Option<&Wire>) -> Result<Lease, Refusal> {
+        loop {
+            let source = || Some(self.addresses.source.ip());
+            if self.failed.len() < usize::from(MAX_TRIES)
+                && let Some(lease) = self.port.choose_again(&self.failed, &self.refused, source)
+            {
+                return Ok(lease);
+            }
+            let port = || Some(Arc::clone(self.port));
+            let presence = || client.map_or(Presence::Present, Wire::presence);
+            // Boxed, so that requests that do not wait need no memory for it.
+            let turn = Box::pin(self.wait.until_turn(port, self.shared, presence));
+            if turn.await.is_none() {
+                break;
+            }
+            self.failed.clear();
+            self.refused.clear();
         }
         self.port.count_unserved();
         Err(self
             .error
             .take()
             .map_or(Refusal::NoEndpoint, Refusal::Unreachable))
+    }
+
+    /// Frees the client's place among the waiting ones, once it has a connection.
+    pub(super) fn end_wait(&mut self) {
+        self.wait = Wait::default();
     }
 
     /// The PROXY header for this endpoint; empty if it expects none.

@@ -101,7 +101,8 @@ async fn send(
     let mut dial = Dial::new(&worker.shared, port, session.addresses);
     let mut may_reuse = true;
     loop {
-        let lease = dial.choose()?;
+        // hyper drops this future if the client leaves.
+        let lease = dial.choose(None).await?;
         let key = (lease.endpoint().key, dial.greeting(&lease));
         let kept = may_reuse.then(|| worker.pool.take(&key)).flatten();
         let is_kept = kept.is_some();
@@ -112,6 +113,7 @@ async fn send(
         } else {
             continue;
         };
+        dial.end_wait();
         link.wire.lend(lease, &session.client);
         let copy = is_kept.then(|| repeatable(&request)).flatten();
         let mut error = match link.sender.try_send_request(request).await {

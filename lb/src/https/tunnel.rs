@@ -24,8 +24,9 @@ pub(super) async fn raw(
     wire: &Wire,
 ) -> End {
     let mut dial = Dial::new(&client.worker.shared, port, addresses);
-    while let Ok(lease) = dial.choose() {
+    while let Ok(lease) = dial.choose(Some(wire)).await {
         if let Some(endpoint) = dial.connect(&lease).await {
+            dial.end_wait();
             endpoint.lend(lease, client);
             let far = Box::new(endpoint.clone());
             return relay((stream, wire), (far, &endpoint), &client.worker).await;

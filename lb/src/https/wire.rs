@@ -19,7 +19,7 @@ use tokio::{
 use super::{client::Client, lock, worker::Worker};
 use crate::{
     connection::{Finding, Moved},
-    port::Lease,
+    port::{Lease, Presence},
     proxy::Addresses,
 };
 
@@ -67,6 +67,10 @@ impl Wire {
             source: socket.peer_addr()?,
             destination: socket.local_addr()?,
         })
+    }
+
+    pub(super) fn presence(&self) -> Presence {
+        Presence::of(&lock(&self.0).socket)
     }
 
     /// Makes the next read return these bytes.

@@ -331,6 +331,7 @@ mod tests {
                 unserved: 0,
                 refused: 4,
                 shed: 1,
+                waiting: 0,
                 panicking: true,
                 traffic: Traffic::default(),
                 connect_times: ConnectTimes {

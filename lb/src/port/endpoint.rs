@@ -71,6 +71,8 @@ pub(crate) struct Endpoint {
     leaving: AtomicBool,
     /// The end of the last connection was reported.
     drained: AtomicBool,
+    /// The connections that the extension has marked as idle.
+    idle: AtomicU64,
     events: Hub,
 }
 
@@ -90,12 +92,33 @@ impl Endpoint {
             host: ArcSwapOption::empty(),
             leaving: AtomicBool::new(false),
             drained: AtomicBool::new(false),
+            idle: AtomicU64::new(0),
             events,
         }
     }
 
     pub(crate) fn active(&self) -> u64 {
         self.counters.active.load(Ordering::SeqCst)
+    }
+
+    /// The connections that a drain waits for.
+    fn busy(&self) -> u64 {
+        self.active()
+            .saturating_sub(self.idle.load(Ordering::SeqCst))
+    }
+
+    /// Counts one more connection as idle.
+    pub(crate) fn note_idle(&self) {
+        self.idle.fetch_add(1, Ordering::SeqCst);
+        self.tell_if_drained();
+    }
+
+    /// Takes back [`Endpoint::note_idle`].
+    pub(crate) fn note_busy(&self) {
+        self.idle.fetch_sub(1, Ordering::SeqCst);
+        if self.is_leaving() {
+            self.events.publish_change();
+        }
     }
 
     pub(crate) fn host(&self) -> Option<Arc<Host>> {
@@ -129,7 +152,7 @@ impl Endpoint {
             listen: self.listen,
             id: self.id.clone(),
             address: self.address,
-            active: self.active(),
+            active: self.busy(),
         }
     }
 
@@ -150,15 +173,17 @@ impl Endpoint {
         self.drained.store(false, Ordering::SeqCst);
     }
 
-    /// Called after each write that can make the condition true, to `leaving`
-    /// or `active`. All accesses are sequentially consistent: if two writes
+    /// Called after each write that can make the condition true, to `leaving`,
+    /// `idle` or `active`. All accesses are sequentially consistent: if two writes
     /// race, at least one caller sees both, and the swap lets only one caller
     /// report.
     fn tell_if_drained(&self) {
-        if self.leaving.load(Ordering::SeqCst)
-            && self.active() == 0
-            && !self.drained.swap(true, Ordering::SeqCst)
-        {
+        if !self.is_leaving() || self.busy() > 0 {
+            return;
+        }
+        if self.active() > 0 {
+            self.events.publish_change();
+        } else if !self.drained.swap(true, Ordering::SeqCst) {
             self.events.publish(Event::Drained {
                 listen: self.listen,
                 id: self.id.clone(),

@@ -68,6 +68,7 @@ fn listener(endpoints: Vec<table::Endpoint>) -> Listener {
         service: "ng".to_owned(),
         policy: Policy::RoundRobin,
         prefer_local: false,
+        expects_endpoint: false,
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,

@@ -261,6 +261,7 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
         service: raw.service.clone(),
         policy: raw.policy,
         prefer_local: raw.prefer_local,
+        expects_endpoint: false,
         accept_proxy: raw.accept_proxy.clone(),
         endpoints: raw
             .endpoints

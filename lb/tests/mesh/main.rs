@@ -25,3 +25,4 @@ mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 mod udp;
+mod waiting;

@@ -190,6 +190,7 @@ pub(crate) fn listener(port: u16, endpoints: Vec<Endpoint>) -> Listener {
         service: "ng".to_owned(),
         policy: Policy::RoundRobin,
         prefer_local: false,
+        expects_endpoint: false,
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,

@@ -44,6 +44,7 @@ impl From<&Listener> for v1::Listener {
             service_name: listener.service_name.clone(),
             policy: v1::LbPolicy::from(listener.policy).into(),
             prefer_local: listener.prefer_local,
+            expects_endpoint: listener.expects_endpoint,
             endpoints: messages(&listener.endpoints),
             ..Self::with_options(&listener.options)
         }
@@ -66,7 +67,7 @@ impl TryFrom<v1::Listener> for Listener {
             service_name: message.service_name,
             policy: enumeration::<v1::LbPolicy, _>("policy", message.policy)?,
             prefer_local: message.prefer_local,
-
+            expects_endpoint: message.expects_endpoint,
             endpoints: list("endpoints", message.endpoints)?,
         })
     }

@@ -54,6 +54,7 @@ record!(NetworkService {
     address,
     policy,
     prefer_local,
+    expects_endpoint,
     tasks
 });
 record!(NetworkTask {

@@ -3064,6 +3064,9 @@ pub struct NetworkService {
     pub prefer_local: bool,
     #[prost(message, repeated, tag = "7")]
     pub tasks: ::prost::alloc::vec::Vec<NetworkTask>,
+    /// As in Listener. Absent in tables of earlier releases.
+    #[prost(bool, optional, tag = "8")]
+    pub expects_endpoint: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkTask {
@@ -3128,6 +3131,9 @@ pub struct Listener {
     pub listen_address: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "13")]
     pub tls: ::core::option::Option<PortTls>,
+    /// Whether clients wait while no endpoint accepts them.
+    #[prost(bool, tag = "14")]
+    pub expects_endpoint: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {

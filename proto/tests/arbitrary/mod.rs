@@ -442,7 +442,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         listen,
         service_id(),
         text(),
-        (lb_policy(), any::<bool>(), networks(), https::tls()),
+        (lb_policy(), any::<[bool; 2]>(), networks(), https::tls()),
         vec(endpoint, 0..3),
     )
         .prop_map(|(listen, service, service_name, lb, endpoints)| Listener {
@@ -450,7 +450,8 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
             service,
             service_name,
             policy: lb.0,
-            prefer_local: lb.1,
+            prefer_local: lb.1[0],
+            expects_endpoint: lb.1[1],
             options: PortOptions {
                 accept_proxy: lb.2,
                 tls: lb.3,

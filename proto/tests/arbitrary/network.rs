@@ -100,18 +100,21 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         text(),
         vec(text(), 0..3),
         option::of(any::<Ipv4Addr>()),
-        (lb_policy(), any::<bool>()),
+        (lb_policy(), any::<bool>(), any::<Option<bool>>()),
         vec(task, 0..3),
     )
         .prop_map(
-            |(id, name, aliases, address, (policy, prefer_local), tasks)| NetworkService {
-                id,
-                name,
-                aliases,
-                address,
-                policy,
-                prefer_local,
-                tasks,
+            |(id, name, aliases, address, (policy, prefer_local, expects_endpoint), tasks)| {
+                NetworkService {
+                    id,
+                    name,
+                    aliases,
+                    address,
+                    policy,
+                    prefer_local,
+                    expects_endpoint,
+                    tasks,
+                }
             },
         );
     let table = (

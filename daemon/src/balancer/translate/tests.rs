@@ -32,6 +32,7 @@ fn tables_are_translated() {
         service: "ng".to_owned(),
         policy: LbPolicy::LeastConn,
         prefer_local: true,
+        expects_endpoint: false,
         options: PortOptions {
             accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
             tls: None,

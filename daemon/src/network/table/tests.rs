@@ -56,6 +56,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         address: Some(address(200)),
         policy: LbPolicy::LeastConn,
         prefer_local: true,
+        expects_endpoint: None,
         tasks,
     };
     let relay = |number, address: &str| endpoints::Relay {
@@ -173,7 +174,7 @@ fn ports_stay_open_for_a_successor() {
         let table = translator.table(&networks(tasks, Vec::new()), 0, now);
         assert_eq!(table.networks[0].services[0].ports, expected, "{after} s");
         translator
-            .next_close(now)
+            .next_close()
             .map(|at| at.duration_since(start).as_secs())
     };
     let old = |state| task(21, 2, state, &[80]);
@@ -184,13 +185,28 @@ fn ports_stay_open_for_a_successor() {
     assert_eq!(check(1, vec![old(Ready)], &[80]), None);
     assert_eq!(
         check(10, vec![old(Draining), new(Placed, &[])], &[80]),
-        Some(31)
+        Some(70)
     );
-    assert_eq!(check(20, vec![new(Ready, &[])], &[80]), Some(31));
-    assert_eq!(check(21, vec![new(Ready, &[81])], &[80, 81]), Some(31));
-    assert_eq!(check(31, vec![new(Ready, &[81])], &[81]), None);
+    assert_eq!(check(20, vec![new(Ready, &[])], &[80]), Some(70));
+    assert_eq!(check(21, vec![new(Ready, &[81])], &[80, 81]), Some(70));
+    assert_eq!(check(70, vec![new(Ready, &[81])], &[81]), None);
     // Without a successor, there is nothing to wait for.
-    assert_eq!(check(32, vec![new(Draining, &[81])], &[]), None);
+    assert_eq!(check(71, vec![new(Draining, &[81])], &[]), None);
+}
+
+#[test]
+fn the_managers_say_whether_a_successor_comes() {
+    let starting = task(22, 2, NetworkTaskState::Starting, &[]);
+    for (expects, tasks, expected) in [(true, vec![], vec![80]), (false, vec![starting], vec![])] {
+        let (mut translator, now) = (Translator::default(), Instant::now());
+        let serving = vec![task(21, 2, NetworkTaskState::Ready, &[80])];
+        translator.table(&networks(serving, Vec::new()), 0, now);
+        let mut after = networks(tasks, Vec::new());
+        let table = Arc::make_mut(after.table.as_mut().unwrap());
+        table.networks[0].services[0].expects_endpoint = Some(expects);
+        let table = translator.table(&after, 0, now);
+        assert_eq!(table.networks[0].services[0].ports, expected);
+    }
 }
 
 #[test]

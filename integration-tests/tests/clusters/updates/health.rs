@@ -183,9 +183,10 @@ fn who_fails_the_images_healthcheck_is_ejected_or_restarted() {
     cluster
         .wait_for_task("replaced", "Failed", "unhealthy container")
         .unwrap();
-    for port in [80, 81] {
+    // On port 81, each client waits for a successor until its own timeout.
+    for (port, requests) in [(80, 4), (81, 1)] {
         wait_until(SOON, "nobody who answers", || {
-            let report = cluster.ask(&cluster.hosts[2], port, 4)?;
+            let report = cluster.ask(&cluster.hosts[2], port, requests)?;
             ensure!(report.answered() == 0, "{}", report.to_json());
             Ok(Some(()))
         })

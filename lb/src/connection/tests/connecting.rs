@@ -20,7 +20,9 @@ fn a_failed_connect_is_tried_elsewhere_and_three_are_enough() {
         ArmTimer { at_ms: 2_500 },
     ]);
     subject.tell(Event::ConnectFailed(ConnectFailure::Local));
-    subject.expect(&[Abandon(ConnectFailure::Local), Reset]);
+    subject.expect(&[Abandon(ConnectFailure::Local), Operation::Wait]);
+    subject.tell(Event::Waited(Step::GiveUp));
+    subject.expect(&[Reset]);
     subject.expect(&[]);
 }
 
@@ -55,7 +57,7 @@ fn a_failed_connect_through_the_extension_is_tried_elsewhere() {
         let given_up = subject.machine.next(subject.now_ms, &LIMITS);
         assert_eq!(given_up, Some(Abandon(ConnectFailure::Unanswered)));
     }
-    subject.expect(&[Reset]);
+    subject.expect(&[Operation::Wait]);
 }
 
 #[test]
@@ -66,6 +68,39 @@ fn without_an_endpoint_the_client_is_reset() {
         Some(Operation::Connect)
     );
     subject.tell(Event::NoEndpoint);
+    subject.expect(&[Operation::Wait]);
+    subject.tell(Event::Waited(Step::GiveUp));
+    subject.expect(&[Reset]);
+}
+
+fn pausing() -> Subject {
+    let mut subject = Subject::new();
+    subject.expect(&[Operation::Connect, ArmTimer { at_ms: 1_250 }]);
+    subject.tell(Event::NoEndpoint);
+    subject.expect(&[Operation::Wait]);
+    subject.tell(Event::Waited(Step::Pause(Duration::from_millis(900))));
+    subject.expect(&[ArmTimer { at_ms: 1_900 }]);
+    subject
+}
+
+#[test]
+fn a_waiting_client_keeps_its_bytes_for_the_next_endpoint() {
+    let mut subject = pausing();
+    subject.tell(Event::HungUp(Client));
+    subject.expect(&[]);
+    subject.fire_at(1_900);
+    subject.expect(&[Operation::Wait]);
+    subject.tell(Event::Waited(Step::Connect));
+    subject.expect(&[Operation::Connect, ArmTimer { at_ms: 2_150 }]);
+    subject.tell(Event::Connected);
+    let (from, limit) = (Client, 65_536);
+    subject.expect(&[Receive { from, limit }]);
+}
+
+#[test]
+fn a_waiting_client_that_resets_leaves_at_once() {
+    let mut subject = pausing();
+    subject.tell(Event::Failing(Client));
     subject.expect(&[Reset]);
 }
 

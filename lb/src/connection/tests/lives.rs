@@ -62,6 +62,10 @@ fn event() -> impl Strategy<Value = Event> {
         Just(Event::HeaderRefused),
         (0..300_u16).prop_map(|bytes| Event::Greeting { bytes }),
         Just(Event::NoEndpoint),
+        Just(Event::Waited(crate::connection::Step::Connect)),
+        Just(Event::Waited(crate::connection::Step::Pause(
+            Duration::ZERO
+        ))),
         Just(Event::Bypassing),
         failure.prop_map(Event::ConnectFailed),
         side().prop_map(Event::HungUp),

@@ -20,7 +20,7 @@ use crate::{
     access::{End, Entry},
     connection::{Connection, Event, Operation, Side},
     engine::{mailbox::Arrival, slab::Key},
-    port::{Lease, Port},
+    port::{Lease, Port, Wait},
     proxy::Addresses,
     select::EndpointKey,
     shared::Permit,
@@ -91,6 +91,7 @@ struct Tried {
     failed: Vec<EndpointKey>,
     refused: Vec<EndpointKey>,
     error: Option<ConnectError>,
+    wait: Wait,
 }
 
 impl Slot {
@@ -207,6 +208,7 @@ impl Slot {
                 Operation::ReceiveHeader => self.receive_header(tools),
                 Operation::Connect => self.connect(key, tools),
                 Operation::Abandon(failure) => self.abandon(failure, tools),
+                Operation::Wait => self.wait(tools),
                 Operation::Receive { from, limit } => {
                     self.receive(from, limit, turn, tools);
                     self.note_uncounted(key, tools);

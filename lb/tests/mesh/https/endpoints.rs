@@ -4,6 +4,7 @@ use swarmlet_lb::{Event, status::EndpointCondition};
 
 use super::*;
 use crate::support::{Refusing, draining, event};
+use crate::waiting::until_waiting;
 
 #[tokio::test]
 async fn requests_take_turns_on_kept_connections() {
@@ -124,4 +125,47 @@ async fn the_deadline_of_a_shutdown_resets_requests() {
     site.mesh.stop().await;
     assert_eq!(rest(&mut near).await, Err(io::ErrorKind::ConnectionReset));
     assert_eq!(rest(&mut far).await, Err(io::ErrorKind::ConnectionReset));
+}
+
+#[tokio::test]
+async fn requests_wait_for_a_successor_until_none_is_expected() {
+    let mut site = Site::start().await;
+    let (a, refusing) = (web("a").await, Refusing::new());
+    site.table.listeners[0].expects_endpoint = true;
+    for gap in [vec![], vec![ready("dead", refusing.address)]] {
+        site.set_endpoints(gap).await;
+        let (mut near, mut leaving) = (site.http1().await, site.http1().await);
+        send(&mut near, GET).await;
+        send(&mut leaving, GET).await;
+        let response = get2(&site.http2().await);
+        until_waiting(&mut site.mesh, site.port, 3).await;
+        drop(leaving);
+        until_waiting(&mut site.mesh, site.port, 2).await;
+        site.set_endpoints(vec![ready("a", a.address)]).await;
+        assert_eq!(body(&mut near).await, "a");
+        assert_eq!(soon("the response", response).await.unwrap().status(), 200);
+        assert_eq!(site.mesh.listener(site.port).await.waiting, 0);
+    }
+    site.set_endpoints(vec![]).await;
+    let mut near = site.http1().await;
+    send(&mut near, GET).await;
+    until_waiting(&mut site.mesh, site.port, 1).await;
+    site.table.listeners[0].expects_endpoint = false;
+    site.apply().await;
+    assert_has(&body(&mut near).await, "503");
+}
+
+#[tokio::test]
+async fn a_raw_client_waits_for_a_successor() {
+    let mut site = Site::start().await;
+    site.make_raw().await;
+    site.table.listeners[0].expects_endpoint = true;
+    site.set_endpoints(vec![]).await;
+    let mut near = site.http1().await;
+    send(&mut near, GET).await;
+    until_waiting(&mut site.mesh, site.port, 1).await;
+    site.set_endpoints(vec![ready("a", site.backend.address)])
+        .await;
+    assert_eq!(site.request().await.1, GET);
+    assert_eq!(site.mesh.listener(site.port).await.waiting, 0);
 }

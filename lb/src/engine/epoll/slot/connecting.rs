@@ -1,7 +1,7 @@
 //! The first part of a connection: the client's PROXY header, the choice of an
 //! endpoint, the connect, and the header to the endpoint.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::{
     event::epoll::EventFlags,
@@ -11,10 +11,10 @@ use rustix::{
 
 use super::{Slot, Tools};
 use crate::{
-    connection::{ConnectFailure, Event, Side},
+    connection::{ConnectFailure, Event, Side, Step},
     engine::{epoll::buffers::Buffers, mailbox::Bypassed, slab::Key},
     health::Outcome,
-    port::Lease,
+    port::{Lease, Presence},
     probe::{self, Way},
     proxy::{self, Addresses, Parsed},
     socket::{ConnectError, Socket},
@@ -116,6 +116,19 @@ impl Slot {
             }
             Err(error) => self.note_connect_error(error, tools),
         }
+    }
+
+    pub(super) fn wait(&mut self, tools: &Tools) {
+        let tried = self.tried.get_or_insert_default();
+        let presence = || self.client.as_ref().map_or(Presence::Gone, Presence::of);
+        let step = tried
+            .wait
+            .next(&self.port, tools.shared(), presence, Instant::now());
+        if step == Step::Connect {
+            tried.failed.clear();
+            tried.refused.clear();
+        }
+        self.tell(Event::Waited(step), tools);
     }
 
     fn choose(&self) -> Option<Lease> {
