@@ -1,5 +1,5 @@
 //! The program's entry point: parses the arguments, runs the command, and turns errors into one
-//! line on stderr.
+//! line on stderr. A failed verdict is followed by the commands that help.
 //!
 //! Exit codes: 0 for success, 1 for an error, 2 for an invalid command line. A dry run uses 0 if
 //! nothing would change, 1 if something would change, and 255 for an error.
@@ -17,6 +17,8 @@ use clap::{ArgAction, CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command, with_examples};
 use crate::client::warn_of_stale;
+use crate::commands::stack::name::Prefer;
+use crate::progress::Failed;
 use crate::remote::SocketFrom;
 use crate::runtime::one_thread;
 use crate::{commands, output, top};
@@ -44,6 +46,13 @@ pub(crate) fn main() -> ExitCode {
             match error.downcast_ref::<swarmlet_compose::Errors>() {
                 Some(mistakes) => mistakes.0.iter().for_each(|one| eprintln!("Error: {one}")),
                 None => eprintln!("Error: {}", one_line(&error)),
+            }
+            for advice in error
+                .downcast_ref::<Failed>()
+                .into_iter()
+                .flat_map(|failed| &failed.advice)
+            {
+                eprintln!("{advice}");
             }
             failure
         }
@@ -161,8 +170,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 .block_on(async { commands::logs::run(command, &target.connect().await?).await });
         }
         Command::Exec(args) => {
-            return one_thread()?
-                .block_on(async { commands::exec::run(args, &target.connect().await?).await });
+            return one_thread()?.block_on(async {
+                commands::exec::run(args, Prefer::Cluster, &target.connect().await?).await
+            });
         }
         Command::Service(command) => {
             return one_thread()?.block_on(async {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use swarmlet_core::deployment::first_failure;
 use swarmlet_core::model::{
-    Deployment, DeploymentId, DeploymentState, Failure, ServiceId, Timestamp, printable,
+    Deployment, DeploymentId, DeploymentState, Failure, ServiceId, Timestamp,
 };
 use swarmlet_core::verdict::{self, Aim, Goal, Report, Verdict};
 use tokio::time::{Instant, sleep};
@@ -196,7 +196,7 @@ fn no_deployment() -> anyhow::Error {
 /// Prints the warnings, the last lines of failed tasks, and the failures other than `main`, which becomes the error.
 async fn explain(client: &Client, reports: &[Report], main: Option<&Failure>) {
     for warning in reports.iter().flat_map(|report| &report.warnings) {
-        eprintln!("warning: {}", printable(warning));
+        eprintln!("warning: {warning}");
     }
     let Some(main) = main else { return };
     let failures = || reports.iter().filter_map(Report::failure);
@@ -217,7 +217,7 @@ async fn explain(client: &Client, reports: &[Report], main: Option<&Failure>) {
         .filter(|one| one.progress.name != main.service)
     {
         if let Some(other) = report.failure().filter(|other| *other != main) {
-            eprintln!("Error: {}", printable(&other.reason));
+            eprintln!("Error: {}", other.reason);
         }
     }
 }

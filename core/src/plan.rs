@@ -16,12 +16,12 @@ use crate::apply::Rejection;
 use crate::command::Command;
 use crate::difference::Difference;
 use crate::model::{
-    Content, FileId, FileKind, FileSpec, NetworkId, NetworkSpec, NodeId, NodeSpec, ServiceId,
-    ServiceSpec, Timestamp, Version,
+    Content, DeploymentId, FileId, FileKind, FileSpec, NetworkId, NetworkSpec, NewDeployment,
+    NodeId, NodeSpec, ServiceId, ServiceSpec, StackChange, Timestamp, Version,
 };
 use crate::random::Random;
-use crate::rebalance;
 use crate::state::State;
+use crate::{deployment, rebalance, verdict};
 
 use projection::Projection;
 
@@ -63,6 +63,13 @@ pub enum Change {
     },
     /// Move tasks of a service to nodes that have fewer of them.
     Rebalance(ServiceId),
+    /// Make changes of services, networks, secrets and configs as one deployment. Only their final state must be valid.
+    Deployment {
+        /// The stack's name.
+        stack: String,
+        /// The changes.
+        changes: Vec<Change>,
+    },
     /// Change a node's specification.
     UpdateNode {
         /// The node.
@@ -162,7 +169,7 @@ pub fn check(
     let mut random = Random::for_version(seed, state.version().0);
     let mut asked = Projection::new(state, now, seed);
     for change in changes {
-        if let Some(command) = command(&asked.state, change, &mut random) {
+        for command in commands(&asked.state, change, &mut random) {
             asked.submit(command)?;
         }
     }
@@ -185,7 +192,7 @@ pub fn plan(
     let calm = before.settle();
     let mut after = Projection::new(&before.state, before.now, seed);
     for change in changes {
-        if let Some(mut command) = command(&after.state, change, &mut random) {
+        for mut command in commands(&after.state, change, &mut random) {
             see_latest(&after.state, &mut command);
             after.submit(command)?;
         }
@@ -196,28 +203,78 @@ pub fn plan(
     Ok(Plan { steps, is_complete })
 }
 
-/// The command for a change; `None` if it would change nothing.
+fn commands(state: &State, change: &Change, random: &mut Random) -> Vec<Command> {
+    let Change::Deployment { stack, changes } = change else {
+        return command(state, change, random).into_iter().collect();
+    };
+    let parts = changes
+        .iter()
+        .filter_map(|change| stack_change(change.clone(), random));
+    let parts: Vec<StackChange> = parts.collect();
+    let new = NewDeployment {
+        id: DeploymentId::from_random(random.next_u128()),
+        stack: stack.clone(),
+        number: state.next_deployment(stack),
+        user: String::new(),
+        changes: u32::try_from(parts.len()).unwrap_or(u32::MAX),
+        restores: None,
+        rolls_back: false,
+        patience: verdict::PATIENCE,
+    };
+    let mut commands = deployment::staging(&new.id, 0, parts);
+    commands.push(Command::StartDeployment(Box::new(new)));
+    commands
+}
+
+/// A change as a part of a deployment; `None` if it cannot be one.
+#[must_use]
+pub fn stack_change(change: Change, random: &mut Random) -> Option<StackChange> {
+    let bits = random.next_u128();
+    Some(match change {
+        Change::CreateNetwork(spec) => StackChange::PutNetwork {
+            id: NetworkId::from_random(bits),
+            spec,
+        },
+        Change::CreateFile { kind, spec, bytes } => StackChange::PutFile {
+            id: FileId::from_random(bits),
+            kind,
+            spec: with_other_content(spec, bytes, random),
+        },
+        Change::RetireFile(id) => StackChange::RetireFile(id),
+        Change::RemoveService(id) => StackChange::RemoveService(id),
+        Change::CreateService(spec) | Change::UpdateService { spec, .. } => {
+            StackChange::PutService {
+                id: ServiceId::from_random(bits),
+                spec,
+            }
+        }
+        _ => return None,
+    })
+}
+
+fn with_other_content(spec: FileSpec, bytes: usize, random: &mut Random) -> FileSpec {
+    let mut content = random.next_u128().to_be_bytes().to_vec();
+    content.resize(bytes.max(content.len()), 0);
+    FileSpec {
+        content: Content(content),
+        ..spec
+    }
+}
+
+/// The command for a single change; `None` if it would change nothing.
 fn command(state: &State, change: &Change, random: &mut Random) -> Option<Command> {
     Some(match change.clone() {
         Change::CreateNetwork(spec) => Command::CreateNetwork {
             id: NetworkId::from_random(random.next_u128()),
             spec,
         },
-        Change::CreateFile {
+        Change::CreateFile { kind, spec, bytes } => Command::CreateFile {
+            spec: with_other_content(spec, bytes, random),
+            id: FileId::from_random(random.next_u128()),
             kind,
-            mut spec,
-            bytes,
-        } => {
-            let mut content = random.next_u128().to_be_bytes().to_vec();
-            content.resize(bytes.max(content.len()), 0);
-            spec.content = Content(content);
-            Command::CreateFile {
-                id: FileId::from_random(random.next_u128()),
-                kind,
-                spec,
-                replace: true,
-            }
-        }
+            replace: true,
+        },
+        Change::Deployment { .. } => return None,
         Change::RetireFile(id) => Command::RetireFile { id },
         Change::CreateService(spec) => Command::CreateService {
             id: ServiceId::from_random(random.next_u128()),

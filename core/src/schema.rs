@@ -79,6 +79,7 @@ pub const FEATURES: &[Feature] = &[
     },
     ORIGINS,
     FACTS,
+    DEPLOYMENTS,
 ];
 
 /// The origins of a service's settings. Only managers see them, so older workers do not matter. They are never refused,
@@ -131,6 +132,30 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
         container.memory_kill = None;
     }
     status
+}
+
+/// Only managers see deployments, so older workers do not matter. Until then, clients change services one by one.
+const DEPLOYMENTS: Feature = Feature {
+    name: "deployments of stacks",
+    schema: 2,
+    is_used: |asked| {
+        matches!(
+            asked,
+            Asked::Command(
+                Command::StageChange { .. }
+                    | Command::DiscardStaged { .. }
+                    | Command::StartDeployment(_)
+                    | Command::EndDeployment(_)
+                    | Command::ForgetStack { .. }
+            )
+        )
+    },
+};
+
+/// Whether the log may contain deployments.
+#[must_use]
+pub fn has_deployments(state: &State) -> bool {
+    crate::rules::is_in_force(state, DEPLOYMENTS.schema)
 }
 
 /// The error for a feature that cannot be used yet.

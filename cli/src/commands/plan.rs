@@ -27,7 +27,21 @@ pub(super) async fn show(
     flags: &DryRunFlags,
     client: &Client,
 ) -> Result<ExitCode> {
+    show_stack(None, changes, flags, client).await
+}
+
+/// As [`show`]. With a stack, the changes are one deployment.
+///
+/// # Errors
+/// As [`show`].
+pub(super) async fn show_stack(
+    stack: Option<String>,
+    changes: Vec<Change>,
+    flags: &DryRunFlags,
+    client: &Client,
+) -> Result<ExitCode> {
     let request = v1::PlanRequest {
+        stack,
         changes: changes.into_iter().map(planned).collect(),
         only_check: false,
     };
@@ -63,10 +77,16 @@ pub(super) async fn check(
         let request = v1::PlanRequest {
             changes,
             only_check: true,
+            stack: None,
         };
         call(client.control().plan(request)).await?;
     }
     Ok(())
+}
+
+/// Distributes changes among requests of limited size. There is at least one.
+pub(super) fn in_parts(changes: impl Iterator<Item = Change>) -> Vec<Vec<v1::PlannedChange>> {
+    parts(&[], changes.map(planned), PART_BYTES)
 }
 
 fn planned(change: Change) -> v1::PlannedChange {

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use swarmlet_core::model::{ServiceId, Version};
+use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -18,7 +18,7 @@ use crate::args::{
 };
 use crate::client::{Client, call};
 use crate::output::{Style, autoscaling, list, pretty_service, print, service_rows, services_json};
-use crate::progress::{self, Outcome, Wait};
+use crate::progress::{self, Awaited};
 
 /// Runs a `service` command.
 ///
@@ -157,18 +157,13 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
         match call(client.control().update_service(request(name, *replicas))).await {
             Ok(answer) => {
                 print(&format!("{name} scaled to {replicas}\n"))?;
-                scaled.push((ServiceId::parse(&answer.id)?, Version(answer.version)));
+                scaled.push(Awaited::new(&answer.id, Aim::Tasks)?);
             }
             Err(error) => failures.note(&error),
         }
     }
-    if !args.wait.detach {
-        for (id, version) in scaled {
-            let outcome = progress::follow(client, &id, version, Wait::Tasks, &args.wait).await?;
-            if outcome == Outcome::Interrupted {
-                return Ok(ExitCode::SUCCESS);
-            }
-        }
+    if !args.wait.detach && !scaled.is_empty() {
+        progress::follow(client, &scaled, &args.wait).await?;
     }
     failures.result()?;
     Ok(ExitCode::SUCCESS)

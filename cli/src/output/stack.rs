@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use swarmlet_core::model::{Applied, Deployment, Timestamp, cut, printable};
+use swarmlet_core::model::{Applied, Deployment, Timestamp, cut};
 
-use super::{Row, ago};
+use super::{Row, ago, line};
 
 /// The maximum width of the column of changes. JSON has all of them.
 const CHANGES_WIDTH: usize = 80;
@@ -98,7 +98,7 @@ impl DeploymentRow {
             rollback_to: one.restores,
             changes: applied.into_iter().map(change).collect(),
             id: one.number.to_string(),
-            age: ago(now.since(one.started_at)),
+            age: ago(now.since(one.started_at)) + " ago",
         }
     }
 
@@ -128,17 +128,14 @@ impl Row for DeploymentRow {
         ]
     }
 
+    fn below(&self) -> String {
+        match self.reason.as_str() {
+            "" => String::new(),
+            reason => line(&format!("{}: {reason}", self.number)),
+        }
+    }
+
     fn id(&self) -> &str {
         &self.id
-    }
-}
-
-/// Why deployments failed, for the lines below the table.
-pub(crate) fn reasons(rows: &[DeploymentRow]) -> String {
-    let failed = rows.iter().filter(|row| !row.reason.is_empty());
-    let lines = failed.map(|row| format!("{}: {}\n", row.number, printable(&row.reason)));
-    match lines.collect::<String>() {
-        lines if lines.is_empty() => lines,
-        lines => format!("\n{lines}"),
     }
 }

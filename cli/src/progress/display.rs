@@ -65,7 +65,7 @@ impl Display {
             Output::Lines => {
                 for (position, report) in reports.iter().enumerate() {
                     for line in lines::changes(self.layout, self.last.get(position), report) {
-                        eprintln!("{}", printable(&line));
+                        eprintln!("{line}");
                     }
                 }
             }

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use ratatui::crossterm::event::{self, Event as Input};
-use swarmlet_core::model::{Node, Service, Task, TaskId};
+use swarmlet_core::model::{Deployment, Node, Service, Task, TaskId};
 use swarmlet_lb::status::Status;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
@@ -49,6 +49,8 @@ pub(super) struct Lists {
     pub(super) nodes: Vec<Host>,
     pub(super) services: Vec<Service>,
     pub(super) tasks: Vec<Task>,
+    /// The latest deployment of each stack.
+    pub(super) deployments: Vec<Deployment>,
     /// The balancer of the node whose daemon answers.
     pub(super) balancer: Option<Status>,
     /// The identifier of that node.
@@ -144,7 +146,12 @@ async fn read_lists(client: &Client) -> Result<Lists, ClientError> {
         let listening = answer.generations.into_iter().next()?;
         serde_json::from_str(&listening).ok()
     });
+    let deployments = match client.deployments(None).await {
+        Err(ClientError::Unsupported(_)) => Vec::new(),
+        deployments => deployments?,
+    };
     Ok(Lists {
+        deployments: deployments.into_iter().map(|(one, _)| one).collect(),
         nodes: nodes.into_iter().map(host).collect::<Result<_, _>>()?,
         services: client.services().await?,
         tasks: client.tasks("", "").await?,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use ratatui::crossterm::event::{Event as Input, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
-use swarmlet_core::model::{NodeState, ServiceId, TaskId, Timestamp};
+use swarmlet_core::model::{DeploymentState, NodeState, ServiceId, TaskId, Timestamp};
 use swarmlet_proto::v1;
 
 use super::balancer::{EndpointLine, Samples};
@@ -104,6 +104,7 @@ impl Model {
 
     fn update(&mut self, lists: Lists) {
         self.trouble = None;
+        self.stacks = stacks(&lists);
         self.services = services::lines(&lists, self.now);
         self.hosts = hosts::columns(&lists.nodes, &lists.tasks, self.now);
         self.first_host = self.first_host.min(self.hosts.len().saturating_sub(1));
@@ -177,6 +178,24 @@ impl Model {
             None => Wish::Nothing,
         }
     }
+}
+
+/// The stacks whose latest deployment has failed or still runs.
+fn stacks(lists: &Lists) -> Vec<(String, Level)> {
+    let lines = lists.deployments.iter().filter_map(|one| {
+        let text = format!(
+            "stack {}: deployment {} {}",
+            one.stack, one.number, one.state
+        );
+        match (&one.failure, one.state) {
+            (Some(failure), _) => Some((format!("{text}: {}", failure.reason), Level::Bad)),
+            (None, DeploymentState::Running) => Some((text, Level::Busy)),
+            (None, _) => None,
+        }
+    });
+    let mut lines: Vec<_> = lines.collect();
+    lines.sort_by_key(|(_, level)| *level);
+    lines
 }
 
 fn summary(lists: &Lists) -> String {

@@ -137,6 +137,7 @@ fn cluster() -> Lists {
     failed.desired = TaskState::Shutdown;
     failed.status.error = Some("exit status 1".to_owned());
     Lists {
+        deployments: Vec::new(),
         own: nodes[0].node.id.to_string(),
         balancer: Some(balancer(&tasks[5..8], 100, 2)),
         nodes,

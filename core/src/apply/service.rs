@@ -11,11 +11,20 @@ use crate::model::{
 };
 use crate::state::State;
 
+/// When the ports of a specification are compared with those of other services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PortCheck {
+    Now,
+    /// The caller compares them, once it has changed all services.
+    Afterwards,
+}
+
 pub(super) fn create(
     state: &mut State,
     change: Change,
     id: &ServiceId,
     spec: &ServiceSpec,
+    ports: PortCheck,
 ) -> Outcome {
     if state.services.contains_key(id) {
         return Err(Rejection::ServiceExists(id.clone()));
@@ -24,7 +33,9 @@ pub(super) fn create(
         return Err(Rejection::NameTaken(spec.name.clone()));
     }
     let mut spec = spec.clone();
-    check_ports(state, id, &spec.ports)?;
+    if ports == PortCheck::Now {
+        check_ports(state, id, &spec.ports)?;
+    }
     fill_ports(state, id, &mut spec.ports, &[])?;
     file::resolve(state, &mut spec)?;
     let addresses = network::addresses(state, &spec, &[])?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use super::service::{check_ports, fill_ports, find};
+use super::service::{PortCheck, check_ports, fill_ports, find};
 use super::{Change, NothingBefore, Outcome, Rejection, file, network, rebalance, task};
 use crate::changed::Changed;
 use crate::model::{
@@ -20,6 +20,7 @@ pub(super) fn set_spec(
     id: &ServiceId,
     expected: Version,
     spec: &ServiceSpec,
+    ports: PortCheck,
 ) -> Outcome {
     let service = find(state, id)?;
     if service.version != expected {
@@ -32,7 +33,9 @@ pub(super) fn set_spec(
         return Err(Rejection::ModeChange);
     }
     let mut spec = spec.clone();
-    check_ports(state, id, &spec.ports)?;
+    if ports == PortCheck::Now {
+        check_ports(state, id, &spec.ports)?;
+    }
     fill_ports(state, id, &mut spec.ports, &service.spec.ports)?;
     file::resolve(state, &mut spec)?;
     change_spec(state, change, id, spec)

@@ -135,6 +135,14 @@ fn cause(target: u16, own_port: u16, sockets: &[SocketAddr]) -> Cause {
     }
 }
 
+impl ClosedPort {
+    /// Whether the task listens at all.
+    #[must_use]
+    pub fn listens_elsewhere(&self) -> bool {
+        !matches!(&self.cause, Cause::OtherPorts(ports) if ports.is_empty())
+    }
+}
+
 impl fmt::Display for ClosedPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let target = self.target;

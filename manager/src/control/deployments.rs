@@ -8,10 +8,9 @@ use swarmlet_core::apply::Rejection;
 use swarmlet_core::command::Command;
 use swarmlet_core::deployment::{self, NoRollback};
 use swarmlet_core::model::{
-    Deployment, DeploymentId, FileId, FileSpec, NetworkId, NewDeployment, ServiceId, StackChange,
-    cut, is_of,
+    Deployment, DeploymentId, FileId, FileSpec, NewDeployment, StackChange, cut, is_of,
 };
-use swarmlet_core::plan::Change;
+use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
@@ -40,7 +39,7 @@ impl ControlService {
         }
         for change in request.changes {
             let change = required(change.change, "change")?;
-            changes.push(self.stack_change(&state, change, &mut warnings).await?);
+            changes.push(self.read_change(&state, change, &mut warnings).await?);
         }
         self.check_services(&state, &id, &request.stack, &changes)?;
         match request.start {
@@ -138,40 +137,27 @@ impl ControlService {
     }
 
     /// Reads a change, and checks it by the same rules as a single request.
-    async fn stack_change(
+    async fn read_change(
         &self,
         state: &State,
         request: Request,
         warnings: &mut Vec<String>,
     ) -> Result<StackChange, Status> {
-        let bits = random::bits().map_err(status::of_randomness)?;
+        let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
         if let Request::CreateFile(request) = request {
             let kind = files::kind(request.kind())?;
             let spec: FileSpec = required(request.spec, "spec")?.try_into()?;
             spec.validate(kind)
                 .map_err(|error| status::of_spec(&error))?;
-            let id = FileId::from_random(bits);
+            let id = FileId::from_random(random.next_u128());
             return Ok(StackChange::PutFile { id, kind, spec });
         }
-        let id = ServiceId::from_random(bits);
-        let change = plan::one(state, self, request, warnings).await?;
-        Ok(match plan::in_deployment(state, change) {
-            Change::CreateNetwork(spec) => {
-                let id = NetworkId::from_random(bits);
-                StackChange::PutNetwork { id, spec }
-            }
-            Change::RetireFile(id) => StackChange::RetireFile(id),
-            Change::RemoveService(id) => StackChange::RemoveService(id),
-            Change::CreateService(spec) => StackChange::PutService { id, spec },
-            Change::UpdateService { spec, .. } => {
-                warnings.extend(ports::warnings(state, &spec));
-                StackChange::PutService { id, spec }
-            }
-            _ => {
-                let text = "a deployment changes only services, networks, secrets and configs";
-                return Err(Status::invalid_argument(text));
-            }
-        })
+        let change = plan::in_deployment(state, plan::one(state, self, request, warnings).await?);
+        if let Change::UpdateService { spec, .. } = &change {
+            warnings.extend(ports::warnings(state, spec));
+        }
+        let other = "a deployment changes only services, networks, secrets and configs";
+        stack_change(change, &mut random).ok_or_else(|| Status::invalid_argument(other))
     }
 
     /// Checks that services belong to the stack, and that their stored certificates fit. The client checks new ones.

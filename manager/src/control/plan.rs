@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::Status;
 
+use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
 use swarmlet_core::model::{NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
@@ -48,10 +49,31 @@ pub(super) async fn changes(
         }
         changes.push(change);
     }
+    // Without deployments, the client sends the changes one by one.
+    if let Some(stack) = request.stack.filter(|_| schema::has_deployments(state)) {
+        let parts = changes
+            .into_iter()
+            .map(|change| in_deployment(state, change));
+        changes = vec![Change::Deployment {
+            stack,
+            changes: parts.collect(),
+        }];
+    }
     Ok((changes, warnings))
 }
 
-async fn one(
+/// Prepares a change for a deployment, which also runs failed tasks again.
+pub(super) fn in_deployment(state: &State, mut change: Change) -> Change {
+    if let Change::UpdateService { id, spec, .. } = &mut change
+        && let Some(service) = state.service(id)
+    {
+        deployment::continue_service(state, service, spec);
+    }
+    change
+}
+
+/// Reads a change, and checks it by the rules of a single request.
+pub(super) async fn one(
     state: &State,
     control: &ControlService,
     request: Request,

@@ -28,6 +28,9 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[5, 400, 6]),
     // nodes.problems.impaired
     (2, &[3, 20, 9]),
+    // deployments and staged
+    (2, &[900]),
+    (2, &[901]),
     // tasks.status.container.probed and memory_kill_ms
     (2, &[5, 12, 5, 6]),
     (2, &[5, 12, 5, 7]),

@@ -93,4 +93,7 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[4, 8, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[5, 7, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[6, 1, 30, 3, 6]), // CheckTiming.host
+    (2, &[900, 12, 8, 1, 30, 3, 6]), // CheckTiming.host
+    (2, &[900, 16, 8, 1, 30, 3, 6]), // CheckTiming.host
+    (2, &[901, 3, 5, 2, 8, 1, 30, 3, 6]), // CheckTiming.host
 ];

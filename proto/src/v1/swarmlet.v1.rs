@@ -5244,6 +5244,344 @@ pub struct SetAuthorityRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetAuthorityResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Deployment {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub number: u32,
+    #[prost(string, tag = "4")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub started_at_ms: u64,
+    #[prost(uint64, optional, tag = "6")]
+    pub ended_at_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "DeploymentState", tag = "7")]
+    pub state: i32,
+    #[prost(message, optional, tag = "8")]
+    pub failure: ::core::option::Option<Failure>,
+    #[prost(uint32, optional, tag = "9")]
+    pub restores: ::core::option::Option<u32>,
+    #[prost(bool, tag = "10")]
+    pub rolls_back: bool,
+    #[prost(uint64, tag = "11")]
+    pub patience_ns: u64,
+    /// Empty in answers to clients.
+    #[prost(message, repeated, tag = "12")]
+    pub services: ::prost::alloc::vec::Vec<ServiceSpec>,
+    #[prost(message, repeated, tag = "16")]
+    pub others: ::prost::alloc::vec::Vec<ServiceSpec>,
+    #[prost(string, repeated, tag = "13")]
+    pub files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "14")]
+    pub applied: ::prost::alloc::vec::Vec<Applied>,
+    #[prost(string, repeated, tag = "15")]
+    pub completed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Failure {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub task_id: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Applied {
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "AppliedAction", tag = "3")]
+    pub action: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StackChange {
+    #[prost(oneof = "stack_change::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    pub kind: ::core::option::Option<stack_change::Kind>,
+}
+/// Nested message and enum types in `StackChange`.
+pub mod stack_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        PutNetwork(super::PutNetwork),
+        #[prost(message, tag = "2")]
+        PutFile(super::PutFile),
+        #[prost(string, tag = "3")]
+        RestoreFile(::prost::alloc::string::String),
+        #[prost(string, tag = "4")]
+        RetireFile(::prost::alloc::string::String),
+        #[prost(message, tag = "5")]
+        PutService(super::PutService),
+        #[prost(string, tag = "6")]
+        RemoveService(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutNetwork {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<NetworkSpec>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutFile {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(enumeration = "FileKind", tag = "2")]
+    pub kind: i32,
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<FileSpec>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutService {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<ServiceSpec>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Staged {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<StackChange>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StageChange {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub position: u32,
+    #[prost(message, optional, tag = "3")]
+    pub change: ::core::option::Option<StackChange>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewDeployment {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub number: u32,
+    #[prost(string, tag = "4")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "5")]
+    pub changes: u32,
+    #[prost(uint32, optional, tag = "6")]
+    pub restores: ::core::option::Option<u32>,
+    #[prost(bool, tag = "7")]
+    pub rolls_back: bool,
+    #[prost(uint64, tag = "8")]
+    pub patience_ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeploymentEnd {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub failure: ::core::option::Option<Failure>,
+    #[prost(bool, tag = "3")]
+    pub rolls_back: bool,
+    #[prost(string, repeated, tag = "4")]
+    pub completed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Goal {
+    #[prost(enumeration = "Aim", tag = "1")]
+    pub aim: i32,
+    /// Zero: now.
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub earlier_update_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub patience_ns: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceReport {
+    #[prost(message, optional, tag = "3")]
+    pub progress: ::core::option::Option<Progress>,
+    #[prost(message, repeated, tag = "4")]
+    pub ports: ::prost::alloc::vec::Vec<ServedPort>,
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent while the verdict is open.
+    #[prost(oneof = "service_report::Verdict", tags = "1, 2")]
+    pub verdict: ::core::option::Option<service_report::Verdict>,
+}
+/// Nested message and enum types in `ServiceReport`.
+pub mod service_report {
+    /// Absent while the verdict is open.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Verdict {
+        #[prost(bool, tag = "1")]
+        Converged(bool),
+        #[prost(message, tag = "2")]
+        Failed(super::Failure),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Progress {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub total: u64,
+    #[prost(uint64, tag = "3")]
+    pub running: u64,
+    #[prost(uint64, tag = "4")]
+    pub relieving: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub slots: ::prost::alloc::vec::Vec<SlotProgress>,
+    #[prost(string, repeated, tag = "6")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "7")]
+    pub rolling_back: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "8")]
+    pub by_node: bool,
+    #[prost(string, optional, tag = "9")]
+    pub nowhere: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "10")]
+    pub job: ::core::option::Option<JobProgress>,
+    #[prost(uint64, optional, tag = "11")]
+    pub watching_ns: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobProgress {
+    #[prost(uint64, tag = "1")]
+    pub completed: u64,
+    #[prost(uint64, tag = "2")]
+    pub at_once: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlotProgress {
+    #[prost(uint64, tag = "1")]
+    pub position: u64,
+    #[prost(string, optional, tag = "2")]
+    pub node: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "TaskState", tag = "3")]
+    pub state: i32,
+    #[prost(string, optional, tag = "4")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServedPort {
+    #[prost(uint32, tag = "1")]
+    pub published: u32,
+    #[prost(enumeration = "Protocol", tag = "2")]
+    pub protocol: i32,
+    #[prost(bool, tag = "3")]
+    pub is_local: bool,
+    #[prost(bool, tag = "4")]
+    pub has_tls: bool,
+    #[prost(bool, tag = "5")]
+    pub answers: bool,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeploymentState {
+    Unspecified = 0,
+    Running = 1,
+    Succeeded = 2,
+    Failed = 3,
+    RolledBack = 4,
+}
+impl DeploymentState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DEPLOYMENT_STATE_UNSPECIFIED",
+            Self::Running => "DEPLOYMENT_STATE_RUNNING",
+            Self::Succeeded => "DEPLOYMENT_STATE_SUCCEEDED",
+            Self::Failed => "DEPLOYMENT_STATE_FAILED",
+            Self::RolledBack => "DEPLOYMENT_STATE_ROLLED_BACK",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DEPLOYMENT_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "DEPLOYMENT_STATE_RUNNING" => Some(Self::Running),
+            "DEPLOYMENT_STATE_SUCCEEDED" => Some(Self::Succeeded),
+            "DEPLOYMENT_STATE_FAILED" => Some(Self::Failed),
+            "DEPLOYMENT_STATE_ROLLED_BACK" => Some(Self::RolledBack),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AppliedAction {
+    Unspecified = 0,
+    Created = 1,
+    Updated = 2,
+    Removed = 3,
+}
+impl AppliedAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "APPLIED_ACTION_UNSPECIFIED",
+            Self::Created => "APPLIED_ACTION_CREATED",
+            Self::Updated => "APPLIED_ACTION_UPDATED",
+            Self::Removed => "APPLIED_ACTION_REMOVED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "APPLIED_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "APPLIED_ACTION_CREATED" => Some(Self::Created),
+            "APPLIED_ACTION_UPDATED" => Some(Self::Updated),
+            "APPLIED_ACTION_REMOVED" => Some(Self::Removed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Aim {
+    Unspecified = 0,
+    Tasks = 1,
+    Update = 2,
+    Rollback = 3,
+}
+impl Aim {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "AIM_UNSPECIFIED",
+            Self::Tasks => "AIM_TASKS",
+            Self::Update => "AIM_UPDATE",
+            Self::Rollback => "AIM_ROLLBACK",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "AIM_UNSPECIFIED" => Some(Self::Unspecified),
+            "AIM_TASKS" => Some(Self::Tasks),
+            "AIM_UPDATE" => Some(Self::Update),
+            "AIM_ROLLBACK" => Some(Self::Rollback),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNodesRequest {
     /// Absent: all nodes.
@@ -5580,6 +5918,104 @@ pub struct ListServicesResponse {
     #[prost(message, repeated, tag = "2")]
     pub services: ::prost::alloc::vec::Vec<Service>,
 }
+/// A deployment may take several requests. Nothing changes before the last one, and each may be repeated.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeployRequest {
+    /// Chosen by the client, at random.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    /// The number of changes in the earlier requests.
+    #[prost(uint32, tag = "3")]
+    pub position: u32,
+    /// Secrets and configs have their contents.
+    #[prost(message, repeated, tag = "4")]
+    pub changes: ::prost::alloc::vec::Vec<PlannedChange>,
+    /// Present in the last request.
+    #[prost(message, optional, tag = "5")]
+    pub start: ::core::option::Option<DeploymentStart>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeployResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeploymentStart {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// Whether a rollback follows a failure.
+    #[prost(bool, tag = "2")]
+    pub rolls_back: bool,
+    /// How long to wait for a node that can run the tasks.
+    #[prost(uint64, tag = "3")]
+    pub patience_ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RollbackStackRequest {
+    /// The identifier of the new deployment.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+    /// The number of a deployment. Absent: the last one that worked before the current one.
+    #[prost(uint32, optional, tag = "3")]
+    pub to: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "4")]
+    pub start: ::core::option::Option<DeploymentStart>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDeploymentsRequest {
+    /// Absent: the latest deployment of each stack.
+    #[prost(string, optional, tag = "1")]
+    pub stack: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDeploymentsResponse {
+    /// Sorted by stack and number.
+    #[prost(message, repeated, tag = "1")]
+    pub deployments: ::prost::alloc::vec::Vec<DeploymentView>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeploymentView {
+    #[prost(message, optional, tag = "1")]
+    pub deployment: ::core::option::Option<Deployment>,
+    /// The fields that differ from the deployment before, by service.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub fields: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JudgeRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<JudgedService>,
+    #[prost(string, optional, tag = "2")]
+    pub deployment: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JudgedService {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub goal: ::core::option::Option<Goal>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JudgeResponse {
+    /// By the cluster's clock.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    /// One for each service of the request, and of the deployment.
+    #[prost(message, repeated, tag = "2")]
+    pub reports: ::prost::alloc::vec::Vec<ServiceReport>,
+    #[prost(message, optional, tag = "3")]
+    pub deployment: ::core::option::Option<Deployment>,
+    /// The stack's next deployment.
+    #[prost(message, optional, tag = "4")]
+    pub next: ::core::option::Option<Deployment>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateNetworkRequest {
     #[prost(message, optional, tag = "1")]
@@ -5775,6 +6211,9 @@ pub struct PlanRequest {
     /// Only checks whether the changes would be accepted. The answer has no steps.
     #[prost(bool, tag = "61")]
     pub only_check: bool,
+    /// Treats the changes as one deployment of this stack.
+    #[prost(string, optional, tag = "62")]
+    pub stack: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlannedChange {
@@ -5822,7 +6261,7 @@ pub struct PlanResponse {
     #[prost(string, repeated, tag = "63")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanStep {
     /// "create", "update", "remove", "replace", "move", "stop" or "wait".
     #[prost(string, tag = "60")]
@@ -5840,6 +6279,22 @@ pub struct PlanStep {
     /// Why the task would be pending.
     #[prost(string, optional, tag = "65")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    /// The fields that an "update" changes.
+    #[prost(message, repeated, tag = "66")]
+    pub differences: ::prost::alloc::vec::Vec<plan_step::Difference>,
+}
+/// Nested message and enum types in `PlanStep`.
+pub mod plan_step {
+    /// See `core::difference`.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Difference {
+        #[prost(string, tag = "1")]
+        pub field: ::prost::alloc::string::String,
+        #[prost(string, optional, tag = "2")]
+        pub old: ::core::option::Option<::prost::alloc::string::String>,
+        #[prost(string, optional, tag = "3")]
+        pub new: ::core::option::Option<::prost::alloc::string::String>,
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebalanceServiceRequest {
@@ -6297,6 +6752,95 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ResolveImage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes a stack as a whole. The status is UNIMPLEMENTED while a manager of version 0.1 is left.
+        pub async fn deploy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeployRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/Deploy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "Deploy"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts a deployment that returns to an earlier one.
+        pub async fn rollback_stack(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RollbackStackRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RollbackStack",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "RollbackStack"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_deployments(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListDeploymentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeploymentsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListDeployments",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "ListDeployments"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells whether services, or those of a deployment, run as specified.
+        pub async fn judge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::JudgeRequest>,
+        ) -> std::result::Result<tonic::Response<super::JudgeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/Judge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Control", "Judge"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn create_network(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNetworkRequest>,
@@ -6613,7 +7157,7 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListTasks"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sends the tasks of a service, and again after every change, for progress displays.
+        /// Sends the tasks of a service, and again after every change, for command lines of version 0.1.
         pub async fn watch_service(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchServiceRequest>,
@@ -6780,6 +7324,28 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::ResolveImageRequest>,
         ) -> std::result::Result<tonic::Response<super::ImageAnswer>, tonic::Status>;
+        /// Changes a stack as a whole. The status is UNIMPLEMENTED while a manager of version 0.1 is left.
+        async fn deploy(
+            &self,
+            request: tonic::Request<super::DeployRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status>;
+        /// Starts a deployment that returns to an earlier one.
+        async fn rollback_stack(
+            &self,
+            request: tonic::Request<super::RollbackStackRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status>;
+        async fn list_deployments(
+            &self,
+            request: tonic::Request<super::ListDeploymentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeploymentsResponse>,
+            tonic::Status,
+        >;
+        /// Tells whether services, or those of a deployment, run as specified.
+        async fn judge(
+            &self,
+            request: tonic::Request<super::JudgeRequest>,
+        ) -> std::result::Result<tonic::Response<super::JudgeResponse>, tonic::Status>;
         async fn create_network(
             &self,
             request: tonic::Request<super::CreateNetworkRequest>,
@@ -6881,7 +7447,7 @@ pub mod control_server {
             >
             + std::marker::Send
             + 'static;
-        /// Sends the tasks of a service, and again after every change, for progress displays.
+        /// Sends the tasks of a service, and again after every change, for command lines of version 0.1.
         async fn watch_service(
             &self,
             request: tonic::Request<super::WatchServiceRequest>,
@@ -7503,6 +8069,182 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResolveImageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/Deploy" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeploySvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::DeployRequest>
+                    for DeploySvc<T> {
+                        type Response = super::DeployResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeployRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::deploy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeploySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/RollbackStack" => {
+                    #[allow(non_camel_case_types)]
+                    struct RollbackStackSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RollbackStackRequest>
+                    for RollbackStackSvc<T> {
+                        type Response = super::DeployResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RollbackStackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::rollback_stack(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RollbackStackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/ListDeployments" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListDeploymentsSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListDeploymentsRequest>
+                    for ListDeploymentsSvc<T> {
+                        type Response = super::ListDeploymentsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListDeploymentsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::list_deployments(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListDeploymentsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Control/Judge" => {
+                    #[allow(non_camel_case_types)]
+                    struct JudgeSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::JudgeRequest>
+                    for JudgeSvc<T> {
+                        type Response = super::JudgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::JudgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::judge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = JudgeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -8324,7 +9066,7 @@ pub struct Event {
     pub index: u64,
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
-    /// "node", "service", "task", "network", "secret", "config", "volume" or "certificate".
+    /// "node", "service", "task", "network", "secret", "config", "volume", "certificate" or "deployment".
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     /// The names of actions and details are those of `docker events`, where it has them.
@@ -10930,7 +11672,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 4, 620, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -11004,6 +11746,18 @@ pub mod command {
         EndWait(super::EndWait),
         #[prost(message, tag = "803")]
         Autoscale(super::AutoscaleService),
+        #[prost(message, tag = "900")]
+        StageChange(super::StageChange),
+        /// The identifier of a deployment.
+        #[prost(string, tag = "901")]
+        DiscardStaged(::prost::alloc::string::String),
+        #[prost(message, tag = "902")]
+        StartDeployment(super::NewDeployment),
+        #[prost(message, tag = "903")]
+        EndDeployment(super::DeploymentEnd),
+        /// The name of a stack.
+        #[prost(string, tag = "904")]
+        ForgetStack(::prost::alloc::string::String),
         #[prost(message, tag = "30")]
         CreateTask(super::CreateTask),
         #[prost(message, tag = "31")]
@@ -11350,6 +12104,10 @@ pub struct Snapshot {
     /// Sorted by name.
     #[prost(message, repeated, tag = "701")]
     pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+    #[prost(message, repeated, tag = "900")]
+    pub deployments: ::prost::alloc::vec::Vec<Deployment>,
+    #[prost(message, repeated, tag = "901")]
+    pub staged: ::prost::alloc::vec::Vec<Staged>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AutoscaleService {

@@ -4,9 +4,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use swarmlet_core::model::{
-    Deployment, DeploymentId, DeploymentState, Failure, Protocol, printable,
-};
+use swarmlet_core::model::{Deployment, DeploymentId, DeploymentState, Failure, Protocol};
 use swarmlet_core::verdict::{Report, ServedPort};
 
 use crate::args::WaitFlags;
@@ -96,7 +94,7 @@ async fn roll_back(
     flags: &WaitFlags,
     client: &Client,
 ) -> Result<Option<String>> {
-    eprintln!("The deployment has failed: {}", printable(&cause.reason));
+    eprintln!("The deployment has failed: {}", cause.reason);
     report_changes(rollback, &[])?;
     let ended = progress::follow_deployment(client, rollback, flags).await?;
     let (stack, target) = (&rollback.stack, rollback.restores.unwrap_or_default());

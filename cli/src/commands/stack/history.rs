@@ -10,7 +10,7 @@ use super::{existing, name};
 use crate::args::{StackHistoryArgs, StackRollbackArgs};
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::deploy::{self, outcome};
-use crate::output::{DeploymentRow, Style, list, print, reasons};
+use crate::output::{DeploymentRow, Style, list, print};
 
 const TOO_OLD: &str = "deployments need version 0.2 of swarmlet on every manager";
 
@@ -27,11 +27,7 @@ pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<(
     let rows = history
         .iter()
         .map(|(one, fields)| DeploymentRow::new(one, fields, now()));
-    let (rows, style): (Vec<_>, _) = (rows.collect(), Style::of(&args.printed));
-    print(&list(&rows, style)?)?;
-    if style == Style::Table {
-        print(&reasons(&rows))?;
-    }
+    print(&list(&rows.collect::<Vec<_>>(), Style::of(&args.printed))?)?;
     Ok(())
 }
 
