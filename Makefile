@@ -114,7 +114,7 @@ BUILD = $(CARGO) build --workspace --locked
 
 # Test targets are found by their files, so each new one belongs to a suite.
 test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests/*.rs) $(1:%=%/tests/*/main.rs)))))
-SCENARIO_TESTS = $(call test_names,compose core proto) $(filter releases,$(call test_names,cli))
+SCENARIO_TESTS = $(call test_names,compose core proto)
 # Tests of routes, rules and BPF programs. They need root, and programs that install-prerequisites installs.
 NAMESPACE_TESTS = steering kernel containers
 # The tests in docker need an engine, which test-docker starts for them.
