@@ -168,8 +168,12 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 
 /// Opens the socket that gets all connections of containers. It accepts on addresses that no
 /// interface has, and is itself reachable from this host only.
+///
+/// An accepted connection occupies the port that the container has asked for, until its `TIME_WAIT` is
+/// over. The host can publish that port meanwhile only if the connection has inherited `SO_REUSEADDR`.
 pub(crate) fn listen_for_containers() -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
     SockRef::from(&socket).set_ip_transparent_v4(true)?;
     socket.bind(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0).into())?;
     socket.listen(BACKLOG)
@@ -194,6 +198,8 @@ pub(crate) fn adopt_datagrams(socket: OwnedFd) -> io::Result<UdpSocket> {
 pub(crate) fn adopt(socket: OwnedFd) -> io::Result<TcpListener> {
     let listener = std::net::TcpListener::from(socket);
     listener.set_nonblocking(true)?;
+    // A relay of version 0.1.0 has not set it: see `listen_for_containers`.
+    SockRef::from(&listener).set_reuse_address(true)?;
     TcpListener::from_std(listener)
 }
 

@@ -325,3 +325,22 @@ fn a_task_that_refuses_one_port_serves_its_others() {
         },
     );
 }
+
+/// The relay's end of a container's connection has the port of the destination, also in `TIME_WAIT`.
+#[test]
+fn a_host_can_publish_a_port_to_which_containers_connect() {
+    on_host(
+        "a_host_can_publish_a_port_to_which_containers_connect",
+        async |directory| {
+            let _nodes = two_hosts(directory, &table()).await;
+            connect_from_a1(SERVICE.into()).await;
+            connect_from_a1(FAR.into()).await;
+            let _open = inside("a1", || TcpStream::connect(FAR).unwrap());
+
+            // Like a balancer, it binds all addresses with `SO_REUSEADDR`.
+            answer_connections("host", PORT);
+            let answer = connect_from_a1(FAR.into()).await;
+            assert!(answer.starts_with("far "), "{answer}");
+        },
+    );
+}

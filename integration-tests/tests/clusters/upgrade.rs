@@ -18,12 +18,11 @@ const PREVIOUS: &str = "7270d053";
 /// Flags of `service create` that the last release does not know.
 const NEW_FEATURE: &str = "--check-http /health --check-host example.com -p 83:80";
 
-/// It does not publish port 80, which can still be in use on hosts where containers have just connected to that port.
 const STACK: &str = r#"
 services:
   web:
     image: whoami
-    ports: ["8062:80"]
+    ports: ["80:80"]
     environment: {RELEASE: "1"}
     secrets: [password]
     stop_grace_period: 20s
@@ -164,7 +163,7 @@ fn one_by_one(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
         old,
         "service create --name side --mode global whoami",
     )?;
-    let traffic = Traffic::start(cluster, 8062)?;
+    let traffic = Traffic::start(cluster, 80)?;
 
     // A manager can go back as long as another one has not been upgraded.
     switch(cluster, &cluster.hosts[1], new)?;
