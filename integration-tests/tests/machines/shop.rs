@@ -58,11 +58,11 @@ pub(crate) fn wait_for_answers(laptop: &Laptop) -> Result<()> {
 }
 
 /// The old task must serve until the new one listens. For that, the daemon must be allowed to read the
-/// container's sockets.
+/// container's sockets. An update waits a minute for the port of a task without a check.
 pub(crate) fn updates_a_slow_starter(laptop: &Laptop) -> Result<()> {
     let load = start_load(laptop, SLOW)?;
     let update =
-        "swarmlet service update --no-resolve-image --force --env-add DELAY=90 shop_slow 2>&1";
+        "swarmlet service update --no-resolve-image --force --env-add DELAY=40 shop_slow 2>&1";
     eprintln!("{}", laptop.done(update)?);
     let report = finish_load(load)?;
     ensure!(
