@@ -3,6 +3,7 @@
 use std::{
     env, fs,
     path::{Path, PathBuf},
+    process::{self, Command},
     sync::OnceLock,
     time::SystemTime,
 };
@@ -18,9 +19,34 @@ use anyhow::{Context, Result, anyhow, ensure};
 /// message tells how to build it.
 pub fn swarmlet_binary() -> Result<PathBuf> {
     // Checked only once, so that sources may be edited while the tests run.
-    static FOUND: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
-    FOUND
-        .get_or_init(|| find().map_err(|error| format!("{error:#}")))
+    static FOUND: Once = Once::new();
+    once(&FOUND, find)
+}
+
+/// A copy of [`swarmlet_binary`] without symbols. They are more than half of a debug build, and
+/// every host would import them with its image.
+pub(crate) fn stripped_swarmlet_binary() -> Result<PathBuf> {
+    static STRIPPED: Once = Once::new();
+    once(&STRIPPED, || {
+        let directory = parent(&env::current_exe()?).join("stripped");
+        fs::create_dir_all(&directory)?;
+        // Another test process may be reading the copy.
+        let new = directory.join(process::id().to_string());
+        let mut strip = Command::new("strip");
+        strip.arg("-o").arg(&new).arg(swarmlet_binary()?);
+        let status = strip.status().context("cannot run strip")?;
+        ensure!(status.success(), "strip: {status}");
+        let copy = directory.join("swarmlet");
+        fs::rename(new, &copy)?;
+        Ok(copy)
+    })
+}
+
+type Once = OnceLock<std::result::Result<PathBuf, String>>;
+
+fn once(result: &Once, make: impl FnOnce() -> Result<PathBuf>) -> Result<PathBuf> {
+    result
+        .get_or_init(|| make().map_err(|error| format!("{error:#}")))
         .clone()
         .map_err(|error| anyhow!(error))
 }

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{packages, swarmlet_binary};
+use crate::{binary::stripped_swarmlet_binary, packages};
 
 /// Flags for a health check of `whoami` by its node. It detects failures quickly: two failed checks
 /// remove a container from the balancers.
@@ -66,7 +66,8 @@ impl Image {
     ///
     /// If swarmlet has not been built.
     pub fn whoami() -> Result<Self> {
-        Ok(Self::new("whoami", &swarmlet_binary()?, &["whoami"]))
+        let binary = stripped_swarmlet_binary()?;
+        Ok(Self::new("whoami", &binary, &["whoami"]))
     }
 
     /// An image that runs `binary` with `args`.
