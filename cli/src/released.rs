@@ -198,7 +198,7 @@ fn printed() -> Vec<(&'static str, String)> {
         ("config inspect page", inspected_file(FileKind::Config)),
         (
             "stack ls --format json",
-            rows(&[StackRow::from(("shop".to_owned(), 1))]),
+            rows(&[StackRow::new("shop".to_owned(), 1, None)]),
         ),
         (
             "lb status --format json",

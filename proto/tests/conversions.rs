@@ -131,7 +131,7 @@ proptest! {
         deployment in arbitrary::deployment::deployment(),
         staged in arbitrary::deployment::staged(),
     ) {
-        let state = swarmlet_core::state::State::default().with_deployments(vec![deployment], vec![staged]);
+        let state = State::default().with_deployments(vec![deployment], vec![staged]);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
     }
 
