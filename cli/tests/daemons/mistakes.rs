@@ -98,11 +98,10 @@ services:
     };
     let created = deploy("600", &["--detach"]);
     assert_eq!(created.code, Some(0), "{created:?}");
-    // Only `web` changes, so the command does not follow `migrate`.
     let updated = deploy("601", &[]);
     says(
         &updated,
-        "service shop_web keeps waiting: service shop_migrate",
+        "service shop_web keeps waiting: job shop_migrate failed",
     );
     says(&updated, "non-zero exit (3)");
 }
