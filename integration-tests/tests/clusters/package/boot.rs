@@ -17,8 +17,9 @@ use super::{
 };
 
 /// What the unit may leave open, in tenths by `systemd-analyze security`: without any hardening a
-/// service has 96. Versions of systemd differ by a few.
-const EXPOSURE: u64 = 60;
+/// service has 96. Versions of systemd differ by a few. `CAP_SYS_PTRACE`, with which the daemon
+/// reads the ports of containers, counts 3.
+const EXPOSURE: u64 = 63;
 
 /// The same of the balancer's unit.
 const LB_EXPOSURE: u64 = 30;
