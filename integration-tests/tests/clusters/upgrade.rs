@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, Image, Signal, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Host, Image, Signal, alone, swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, LATER, SOON, json_lines, text};
 use crate::updates::traffic::Traffic;
@@ -135,6 +135,8 @@ fn check_still_running(cluster: &Cluster, before: &BTreeMap<String, String>) {
 /// Runs a story on a cluster of a release. It panics while the cluster exists, which then prints its logs.
 fn check(commit: &str, story: fn(&Cluster, &Path, &Path) -> Result<()>) {
     let (old, new) = (release(commit).unwrap(), swarmlet_binary().unwrap());
+    // Four hosts under load need both processors.
+    let _alone = alone().unwrap();
     let cluster = cluster_of(&old).unwrap();
     story(&cluster, &old, &new).unwrap();
 }
