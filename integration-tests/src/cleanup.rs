@@ -160,7 +160,11 @@ pub(crate) fn kill_until_gone(
     mut find: impl FnMut() -> Result<Vec<Process>>,
 ) -> Result<()> {
     wait_until(KILL_LIMIT, &format!("end of {what}"), || {
-        let found = find()?;
+        let mut found = find()?;
+        if found.is_empty() {
+            // One search misses both a process that forks and ends meanwhile, and its child.
+            found = find()?;
+        }
         for process in &found {
             signal(process, Signal::KILL)?;
         }
