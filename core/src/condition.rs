@@ -50,6 +50,8 @@ pub enum Word {
     NodeLost,
     /// A task runs, but fails its checks.
     Unhealthy,
+    /// A task runs, but none of its published TCP ports answers.
+    NotListening,
     /// A task has ended, and its successor does not run yet.
     Restarting,
     /// Its tasks stop, and then it is deleted.
@@ -97,6 +99,7 @@ impl fmt::Display for Word {
             Self::NoNode => "no-node",
             Self::NodeLost => "node-lost",
             Self::Unhealthy => "unhealthy",
+            Self::NotListening => "not-listening",
             Self::Restarting => "restarting",
             Self::Removing => "removing",
             Self::Waiting => "waiting",
@@ -246,6 +249,9 @@ fn advice(word: Word, service: &Service) -> Option<String> {
         ),
         Word::NoNode => {
             format!("compare `swarmlet service inspect --pretty {name}` with `swarmlet node ls`")
+        }
+        Word::NotListening => {
+            "publish the port on which the program listens, on all addresses".to_owned()
         }
         Word::NodeLost => "check the node with `swarmlet node ls` and `swarmlet doctor`".to_owned(),
         _ => return None,

@@ -8,7 +8,7 @@ use crate::model::{
     Condition, ContainerStatus, Dependency, FailureAction, RestartCondition, ServiceMode,
     ServiceSpec, TaskStatus,
 };
-use crate::testing::{World, observed, service_id, spec};
+use crate::testing::{World, ingress, observed, service_id, spec};
 
 /// Compares `COUNTS WORD: DETAIL`. An expectation that ends with `…` is only the start.
 #[track_caller]
@@ -182,6 +182,27 @@ fn rejected_and_unhealthy_tasks_say_why() {
         });
     });
     check(&world, "1/1 unhealthy: web.1: status 503");
+}
+
+#[test]
+fn a_task_must_listen_on_one_of_its_ports() {
+    for (closed, expected) in [
+        (
+            &[80, 81][..],
+            "1/1 not-listening: web.1: nothing listens on 80",
+        ),
+        (&[81], "1/1 running"),
+    ] {
+        let mut world = running(1, |spec| {
+            spec.ports = vec![ingress(80, 80), ingress(81, 81)]
+        });
+        report(&mut world, TaskState::Running, |status| {
+            status.container = Some(ContainerStatus::default().with_closed(closed));
+        });
+        check(&world, "1/1 running");
+        world.pass(Duration::from_secs(10));
+        check(&world, expected);
+    }
 }
 
 #[test]

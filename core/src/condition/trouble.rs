@@ -70,13 +70,22 @@ fn of_live(seen: &Seen<'_>, task: &Task, slot: &[&Task]) -> Option<(Word, String
         .filter(|other| has_ended_by_itself(other));
     let last = ended.max_by_key(|other| (other.status.at, other.created_at));
     match last {
-        _ if has_recovered => None,
+        _ if has_recovered => not_listening(seen, task),
         // The cause of earlier rejections is gone.
         Some(last) if last.status.state == TaskState::Rejected && state == TaskState::Running => {
             None
         }
         _ => Some(restarts(&name, failures, last)),
     }
+}
+
+/// A port that is published but never used is no trouble, as long as another one answers.
+fn not_listening(seen: &Seen<'_>, task: &Task) -> Option<(Word, String)> {
+    let closed = task.closed_ports(seen.now);
+    let first = closed
+        .first()
+        .filter(|_| closed.len() == task.tcp_targets().count())?;
+    Some((Word::NotListening, format!("{}: {first}", task.name())))
 }
 
 fn of_ended(seen: &Seen<'_>, task: &Task) -> Option<(Word, String)> {
