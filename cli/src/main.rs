@@ -7,7 +7,7 @@
 // Shared modules have a few items that only `host` uses. The build for Linux finds unused code.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
-// First, so that its macro applies to all other modules.
+// First, so that its macros apply to all other modules.
 #[macro_use]
 mod message;
 

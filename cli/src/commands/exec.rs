@@ -138,7 +138,8 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             Some(Output::Stderr(data)) => write(io::stderr().lock(), &data),
             Some(Output::Place(place)) => {
                 if tty && place.candidates > 1 && io::stderr().is_terminal() {
-                    eprint!("{}", choice(&place));
+                    // The terminal is in raw mode, and needs the carriage return.
+                    std::eprint!("{}", choice(&place));
                 }
                 Ok(())
             }
@@ -176,7 +177,7 @@ fn choice(place: &v1::ExecPlace) -> String {
 
 fn exit_code(end: &v1::ExecEnd) -> ExitCode {
     let Some(code) = end.code else {
-        eprint!("The command continues to run without this terminal\r\n");
+        std::eprint!("The command continues to run without this terminal\r\n");
         return ExitCode::SUCCESS;
     };
     // Exit codes have one byte.
