@@ -502,7 +502,11 @@ fn a_failed_update_shows_the_last_lines_of_what_failed() {
             .split_once("The last lines of task ")
             .expect(&output.stderr);
         let lines: Vec<&str> = shown.lines().skip(1).collect();
-        assert_eq!(lines.len(), 12, "ten lines, the error and advice: {output:?}");
+        assert_eq!(
+            lines.len(),
+            12,
+            "ten lines, the error and advice: {output:?}"
+        );
         assert!(lines[0].ends_with("    | step 4"), "{output:?}");
         assert!(lines[9].ends_with("    | no database"), "{output:?}");
         assert!(lines[10].starts_with("Error: service "), "{output:?}");

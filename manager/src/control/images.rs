@@ -10,7 +10,9 @@ use std::sync::OnceLock;
 
 use futures_util::future::BoxFuture;
 
-use swarmlet_core::model::{ImageReference, Platform, RegistryAuth, ResolvedImage, ServiceSpec};
+use swarmlet_core::model::{
+    ImageReference, Platform, RegistryAuth, ResolvedImage, ServiceSpec, printable,
+};
 use swarmlet_proto::v1;
 
 /// Asks an image's registry about the image. `None` means that there is no registry to ask. An error is the reason for
@@ -160,6 +162,7 @@ fn known(spec: &ServiceSpec, image: &str) -> Option<ResolvedImage> {
 
 /// Docker's warning, with the reason.
 fn warning(image: &str, reason: &str) -> String {
+    let (image, reason) = (printable(image), printable(reason));
     format!(
         "image {image} could not be accessed on a registry to record\n\
          its digest. Each node will access {image} independently,\n\

@@ -70,7 +70,8 @@ fn fields(before: &Deployment, after: &Deployment) -> BTreeMap<String, String> {
     let of = |new: &ServiceSpec| {
         let old = before.spec_of(&new.name)?;
         let differences = difference::between(old, new).into_iter();
-        let names: Vec<String> = differences.map(|one| one.field).collect();
+        let mut names: Vec<String> = differences.map(|one| one.field).collect();
+        names.dedup();
         (!names.is_empty()).then(|| (new.name.clone(), names.join(", ")))
     };
     after.services.iter().filter_map(of).collect()
