@@ -66,10 +66,11 @@ fn an_update_goes_on_once_its_new_task_was_watched_for_long_enough() {
     let next = |world: &World| {
         next_deadline(&world.state, world.now).map(|deadline| deadline.since(world.now))
     };
-    // The old task does not matter, and neither does the new one before it runs.
+    // The old task matters until it has run for the monitor time, and the new one does not before it runs.
     world.pass(Duration::from_secs(3));
     world.update(1, |spec| spec.task.force_update += 1);
-    assert_eq!(next(&world), None);
+    assert_eq!(next(&world), Some(Duration::from_secs(2)));
+    world.pass(Duration::from_secs(2));
     world.settle();
     assert_eq!(next(&world), None);
     world.run_all();

@@ -432,6 +432,7 @@ fn a_new_task_serves_once_it_listens() {
         let mut web = spec("web", 2);
         web.ports = vec![ingress(80, 8000)];
         web.update.order = Some(UpdateOrder::StartFirst);
+        web.update.monitor = Some(Duration::ZERO);
         world.ok(create(1, web));
         for task in place(&mut world) {
             run(&mut world, &task, &[8000, 40_000]);
@@ -471,6 +472,7 @@ fn a_new_task_gets_datagrams_once_it_has_bound_its_port() {
         ..ingress(53, 5353)
     }];
     dns.update.order = Some(UpdateOrder::StartFirst);
+    dns.update.monitor = Some(Duration::ZERO);
     world.ok(create(1, dns));
     for task in place(&mut world) {
         run(&mut world, &task, &[]);
