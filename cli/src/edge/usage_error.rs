@@ -251,8 +251,8 @@ mod tests {
             "error: unrecognized subcommand 'create'; the first task that mounts a volume creates it: use --mount",
         );
         check(
-            "swarmlet stack exec db sh",
-            "error: unrecognized subcommand 'exec'; use `swarmlet exec` (see",
+            "swarmlet stack events",
+            "error: unrecognized subcommand 'events'; use `swarmlet events` (see",
         );
         check(
             "swarmlet volume lst",

@@ -185,7 +185,10 @@ fn an_update_counts_only_new_tasks_and_fails_in_dockers_words() {
             FailureAction::Pause,
             "service update paused: update paused due to failure or early termination of task T (web.1: exit (3))",
         ),
-        (FailureAction::Rollback, "open"),
+        (
+            FailureAction::Rollback,
+            "service rolled back: rollback completed (web.1: exit (3))",
+        ),
     ] {
         let mut waiting = Waiting::converged(2, |spec| spec.update.failure_action = Some(action));
         waiting
@@ -202,24 +205,6 @@ fn an_update_counts_only_new_tasks_and_fails_in_dockers_words() {
         waiting.fail(1);
         assert_eq!(waiting.verdict(), expected);
         if action == FailureAction::Rollback {
-            waiting.world.pass(MONITOR);
-            for task in waiting
-                .world
-                .state
-                .clone()
-                .tasks()
-                .filter(|task| task.is_live() && !task.is_member())
-            {
-                waiting.world.report(&task.id, TaskState::Shutdown);
-            }
-            waiting.world.settle();
-            assert!(
-                waiting
-                    .verdict()
-                    .starts_with("service rolled back: rollback completed"),
-                "{}",
-                waiting.verdict()
-            );
             waiting.again(Aim::Rollback);
             assert_eq!(waiting.verdict(), "converged");
         }

@@ -137,7 +137,7 @@ mod tests {
         };
         check(
             "container=x",
-            "invalid filter 'container': expected one of type, event, node, service, task, network, secret, config, volume, certificate",
+            "invalid filter 'container': expected one of type, event, node, service, task, network, secret, config, volume, certificate, deployment",
         );
         check(
             "event=created",
