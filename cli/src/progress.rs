@@ -67,8 +67,9 @@ pub(crate) struct Failed {
 impl Failed {
     pub(crate) fn of(failure: &Failure) -> Self {
         let service = Some(&failure.service).filter(|name| !name.is_empty());
-        let advice = service.map(|name| {
-            format!("`swarmlet service ps {name}` shows its tasks, and `swarmlet service logs {name}` their output.")
+        let advice = service.map(|name| match failure.task {
+            Some(_) => format!("`swarmlet service ps {name}` shows its tasks, and `swarmlet service logs {name}` their output."),
+            None => format!("`swarmlet service ps {name}` shows its tasks."),
         });
         Self {
             reason: failure.reason.clone(),

@@ -156,11 +156,11 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
         tally: Tally::of(state, service, aim),
     };
     let ended = status.filter(|status| !is_earlier(status));
-    let failure = ended.and_then(|status| update_failure(state, service, status, aim));
+    let failure = ended.and_then(|status| update_failure(state, service, status, aim, now));
     let failure = failure.or_else(|| case.failure());
     let mut report = Report {
         verdict: Verdict::Open,
-        progress: case.tally.progress(),
+        progress: case.tally.progress(now),
         ports: Vec::new(),
         warnings: Vec::new(),
     };
@@ -178,6 +178,7 @@ fn update_failure(
     service: &Service,
     status: &UpdateStatus,
     aim: Aim,
+    now: Timestamp,
 ) -> Option<Failure> {
     let how = match (status.state, aim) {
         (_, Aim::Tasks) => return None,
@@ -189,7 +190,10 @@ fn update_failure(
     let name = &service.spec.name;
     let cause = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
         Some(task) => format!("{}: {}", task.name(), tally::error_of(task)),
-        None => match Tally::of(state, service, Aim::Update).first_error() {
+        None => match Tally::of(state, service, Aim::Update)
+            .progress(now)
+            .first_error()
+        {
             Some(error) => format!("{name}: {error}"),
             None => name.clone(),
         },

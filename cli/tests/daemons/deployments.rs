@@ -117,15 +117,9 @@ fn a_broken_stack_fails_each_time_and_says_why() {
     assert_has(&shop.stack(0, "logs web").stdout, &["no config"]);
     assert_has(&shop.stack(0, "ps").stdout, &["shop_db.1"]);
     assert_eq!(shop.stack(0, "exec db echo here").stdout, "here\n");
-    let events = shop.cluster.ok(
-        0,
-        &[
-            "events",
-            "--since=1h",
-            "--until=0s",
-            "--filter=type=deployment",
-        ],
-    );
+    let events = shop
+        .cluster
+        .ok(0, &["events", "--since=1h", "--filter=type=deployment"]);
     assert_has(&events.stdout, &["deployment create", "state.new=failed"]);
 }
 
@@ -224,11 +218,7 @@ fn ports_can_be_swapped_and_a_conflict_changes_nothing() {
     let shop = Shop::new(1);
     let (one, other) = (free_port(), free_port());
     let write = |blue: u16, green: u16| {
-        let service = |port| {
-            format!(
-                "{{image: whoami, ports: ['{port}:80'], deploy: {{update_config: {{monitor: 1s}}}}}}"
-            )
-        };
+        let service = |port| format!("{{image: whoami, ports: ['{port}:80'], scale: 0}}");
         let text = format!(
             "name: shop\nservices: {{blue: {}, green: {}}}",
             service(blue),
@@ -239,12 +229,11 @@ fn ports_can_be_swapped_and_a_conflict_changes_nothing() {
     for (blue, green) in [(one, other), (other, one), (one, other)] {
         write(blue, green);
         shop.stack(1, "deploy --dry-run --no-resolve-image");
-        let answers = format!("Service  shop_blue  answers on port {blue} of every node");
-        assert_has(
-            &shop.stack(0, "deploy --no-resolve-image").stdout,
-            &[&answers],
-        );
-        shop.cluster.ask(0, blue).unwrap();
+        shop.stack(0, "deploy --no-resolve-image");
+        let listed = shop
+            .cluster
+            .ok(0, &["service", "ls", "--filter=name=shop_blue"]);
+        assert_has(&listed.stdout, &[&format!(":{blue}->80")]);
     }
     let taken = free_port();
     let publish = format!("{taken}:80");

@@ -68,7 +68,7 @@ fn text_from_outside_stays_text() {
         &format!("secret create --label=%=% key {path}"),
         &format!("config create --label=%=% page {path}"),
         "service create -d --name=a --label=%=% --container-label=%=% --env=A=% /bin/sh -c sleep\t600 %",
-        "service create -d --name=b --restart-condition=none /%",
+        "service create -d --name=b --restart-condition=none --workdir=/% /bin/true",
         "service create -d --name=c --constraint=node.labels.a==% /bin/true",
     ] {
         run(&cluster, 0, line);
@@ -107,7 +107,7 @@ fn text_from_outside_stays_text() {
     run(
         &cluster,
         1,
-        "service create --name=d --restart-condition=none /%",
+        "service create --name=d --restart-condition=none --workdir=/% /bin/true",
     );
     run(&cluster, 1, "service inspect --pretty %");
     run(&cluster, 2, "service ls --%");

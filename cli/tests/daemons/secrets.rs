@@ -212,7 +212,11 @@ configs: {CONFIG: {content: x}}
     let said = deploy("second", "600");
     assert!(said.contains("Config   shop_first  removed"), "{said}");
     assert!(names().contains("shop_first (replaced)"), "{}", names());
+    // The first deployment leaves the history, and with it the last way back to the file.
     deploy("second", "601");
+    for _ in 0..8 {
+        deploy("second", "601");
+    }
     wait_until("the first config is removed", || {
         let names = names();
         match names.contains("shop_second") && !names.contains("shop_first") {

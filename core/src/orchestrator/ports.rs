@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::model::{ContainerStatus, Protocol, Service, Task, TaskState, Timestamp};
+use crate::model::{ContainerStatus, Protocol, Reach, Service, Task, TaskState, Timestamp};
 use crate::state::State;
 
 /// A new task that opens fewer ports than the others counts after this time: its version may not need them.
@@ -48,6 +48,24 @@ fn opened_udp(task: &Task) -> Ports {
     let udp = task.udp_targets().map(|port| (Protocol::Udp, port));
     udp.filter(|&(protocol, port)| task.has_opened(protocol, port))
         .collect()
+}
+
+/// Whether a task that an update replaces answers on a published port. A task that [is deaf](is_deaf) must not take its
+/// place, however long it has run: its version may listen on the wrong port.
+pub(super) fn old_task_answers(state: &State, service: &Service) -> bool {
+    let mut tasks = state.tasks_of(&service.id);
+    tasks.any(|task| {
+        let mut targets = task.tcp_targets();
+        task.is_member()
+            && targets.any(|target| task.reach(target) == Reach::Answers)
+            && service.is_outdated(task)
+    })
+}
+
+/// Whether a task has published TCP ports, and all of them are closed.
+pub(super) fn is_deaf(task: &Task) -> bool {
+    let mut targets = task.tcp_targets().peekable();
+    targets.peek().is_some() && targets.all(|target| matches!(task.reach(target), Reach::Closed(_)))
 }
 
 /// When a running task counts as ready although it has not opened these ports; `None` if it has.

@@ -109,6 +109,7 @@ pub(crate) fn rollout(
             .collect(),
         wanted,
         ports: ports::expected(state, service, now),
+        must_answer: ports::old_task_answers(state, service),
         guard: Guard::default(),
     };
     if let Some(command) = status.and_then(|status| update.verdict(status)) {
@@ -174,6 +175,8 @@ struct Update<'a> {
     wanted: usize,
     /// The ports that a new task must open.
     ports: ports::Ports,
+    /// Whether a task serves only once a published port answers.
+    must_answer: bool,
     guard: Guard,
 }
 
@@ -374,6 +377,7 @@ impl Update<'_> {
     /// Whether a running task has opened the ports of the other tasks.
     fn is_open(&self, task: &Task) -> bool {
         ports::deadline(task, &self.ports).is_none_or(|deadline| deadline <= self.now)
+            && !(self.must_answer && ports::is_deaf(task))
     }
 
     fn serves(&self, task: &Task) -> bool {

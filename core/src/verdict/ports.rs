@@ -31,17 +31,17 @@ pub struct ServedPort {
 }
 
 pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
-    let mut closed: Vec<(usize, &Task, ClosedPort)> = Vec::new();
+    let mut closed: Vec<(&Task, ClosedPort)> = Vec::new();
     let mut is_served = false;
-    for (position, &task) in case.tally.newest.iter().enumerate() {
-        for target in task.tcp_targets().filter(|_| task.is_healthy()) {
+    for &task in running {
+        for target in task.tcp_targets() {
             match task.reach(target) {
-                Reach::Closed(port) => closed.push((position, task, port)),
+                Reach::Closed(port) => closed.push((task, port)),
                 Reach::Answers | Reach::Unknown => is_served = true,
             }
         }
     }
-    let is_awaited = |(_, task, port): &(usize, &Task, ClosedPort)| {
+    let is_awaited = |(task, port): &(&Task, ClosedPort)| {
         let limit = match (is_served, port.listens_elsewhere()) {
             _ if is_served && answers(&[task], None) => FURTHER,
             (false, true) => ELSEWHERE.max(case.goal.patience),
@@ -50,26 +50,20 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
         };
         case.now.since(task.status.at) < limit
     };
-    for (position, _, port) in &closed {
-        let mut slots = report.progress.slots.iter_mut();
-        if let Some(slot) = slots.find(|slot| slot.position == *position) {
-            slot.error.get_or_insert_with(|| port.to_string());
-        }
-    }
     if closed.iter().any(is_awaited) {
         return;
     }
     let spec = &case.tally.service.spec;
     let name = &spec.name;
-    if let Some((_, task, port)) = closed.first().filter(|_| !is_served) {
+    if let Some((task, port)) = closed.first().filter(|_| !is_served) {
         let reason = format!("service {name} does not answer: {port}");
         report.verdict = Verdict::Failed(case.tally.failure(reason, Some(task)));
         return;
     }
     report.verdict = Verdict::Converged;
-    closed.sort_by_key(|(_, _, port)| port.target);
-    for same in closed.chunk_by(|one, next| one.2.target == next.2.target) {
-        let (count, all, port) = (same.len(), running.len(), &same[0].2);
+    closed.sort_by_key(|(_, port)| port.target);
+    for same in closed.chunk_by(|one, next| one.1.target == next.1.target) {
+        let (count, all, port) = (same.len(), running.len(), &same[0].1);
         let warning = format!("service {name}: in {count} of {all} tasks, {port}");
         report.warnings.push(warning);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Aim, MAX_FAILURES};
 use crate::model::{
     Condition, Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task,
-    TaskState, UpdateState,
+    TaskState, Timestamp, UpdateState,
 };
 use crate::restart_policy::is_over;
 use crate::state::State;
@@ -148,7 +148,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    pub(super) fn progress(&self) -> Progress {
+    pub(super) fn progress(&self, now: Timestamp) -> Progress {
         let service = self.service;
         let serves = |task: &&&Task| task.is_member() && self.runs(task);
         let serving = self.counted.iter().filter(serves);
@@ -158,7 +158,10 @@ impl<'a> Tally<'a> {
             position,
             node: task.home.as_ref().map(|node| node.short().to_owned()),
             state: task.status.state,
-            error: self.error(task).map(str::to_owned),
+            error: self
+                .error(task)
+                .map(str::to_owned)
+                .or_else(|| task.closed_ports(now).first().map(ToString::to_string)),
         });
         let slots = slots.filter(|slot| self.total <= MAX_SLOTS || slot.error.is_some());
         let waits = service.spec.depends_on.iter().filter(|_| service.waiting);

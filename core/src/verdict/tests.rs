@@ -4,7 +4,7 @@ use super::*;
 use crate::command::Command;
 use crate::model::{
     Availability, ContainerStatus, Dependency, FailureAction, NodeState, PortProblem, Probed,
-    Protocol, ServiceMode, ServiceSpec, TaskStatus,
+    Protocol, ServiceMode, ServiceSpec, TaskStatus, UpdateOrder,
 };
 use crate::testing::{World, ingress, node_id, observed, service_id, spec};
 
@@ -406,6 +406,36 @@ fn a_service_fails_if_no_published_port_answers() {
         waiting.becomes(Duration::from_secs(seconds), &expected);
         waiting.probe(&[], &[]);
         assert_eq!(waiting.verdict(), "converged");
+    }
+}
+
+#[test]
+fn a_version_that_does_not_answer_replaces_no_further_task() {
+    let mut waiting = Waiting::converged(2, |spec| {
+        spec.ports = vec![ingress(80, 8080)];
+        spec.update.order = Some(UpdateOrder::StartFirst);
+    });
+    for task in waiting.world.members() {
+        waiting.world.probe(&task.id, &[]);
+    }
+    waiting.world.update(1, |spec| spec.task.force_update += 1);
+    waiting.again(Aim::Update);
+    waiting.probe(&[8080], &["0.0.0.0:80"]);
+    for expected in [
+        "open",
+        "service update paused: update paused due to no progress in 600 s (web: nothing listens on 8080; the task listens on 80)",
+    ] {
+        waiting.world.pass(Duration::from_secs(400));
+        waiting.world.settle();
+        assert_eq!(waiting.verdict(), expected);
+        let members = waiting.world.members();
+        assert_eq!(
+            members
+                .iter()
+                .filter(|task| task.spec.force_update == 0)
+                .count(),
+            2
+        );
     }
 }
 
