@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::slot::{self, Slot};
 use super::updater::{Phase, Rollout};
-use super::{OUTDATED, Pass, reap, restart};
+use super::{OUTDATED, Pass, ports, reap, restart};
 use crate::command::Command;
 use crate::model::{NodeId, Service, Task, TaskState};
 use crate::notices;
@@ -166,8 +166,9 @@ fn swap(
     for task in &slot.finished {
         pass.retire(task);
     }
-    let is_doubtful =
-        service.is_held() && old.is_healthy() && !slot::is_steady(service, new, pass.now);
+    let is_worse =
+        !slot::is_steady(service, new, pass.now) || (ports::is_deaf(new) && !ports::is_deaf(old));
+    let is_doubtful = service.is_held() && old.is_healthy() && is_worse;
     let takes_over = new.status.state == TaskState::Running && !is_doubtful;
     match rollout.phase {
         Phase::Active => {

@@ -142,7 +142,7 @@ mod tests {
         check(
             "event=created",
             "invalid value 'created' of filter 'event': expected one of create, update, remove, wait, assign, start, \
-             health_status, drain, stop, die",
+             health_status, oom, drain, stop, die",
         );
         check(
             "type=container",
