@@ -13,7 +13,7 @@ use crate::values::proxy_protocol;
 /// The maximum number of ports in a range: each one is an entry of the specification.
 const MAX_RANGE: u16 = 1000;
 
-const KEYS: [&str; 10] = [
+pub(crate) const KEYS: [&str; 10] = [
     "target",
     "published",
     "protocol",

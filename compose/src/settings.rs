@@ -3,6 +3,7 @@
 use swarmlet_core::model::{Section, ServiceSpec, Setting};
 
 use crate::item::Item;
+use crate::ports;
 use crate::{extensions, values};
 
 /// Reads all of them into a specification that already has its container and its checks.
@@ -40,6 +41,9 @@ pub(crate) fn other_key(field: &Item<'_>, prefix: &str, known: &[&str]) {
     }
     if field.name.starts_with("x-") && all.contains(&field.name) {
         return field.warn("the key has no effect here: move it directly under the service");
+    }
+    if field.name.starts_with("x-") && ports::KEYS.contains(&field.name) {
+        return field.warn("the key has no effect here: move it into the long form of a port");
     }
     field.unknown(&[known, &own].concat());
 }

@@ -10,3 +10,4 @@ services:
     x-team: shop
     deploy:
       x-autoscale: *range
+    x-tls: shop.example.com
