@@ -190,6 +190,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
 }
 
 fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
+    let port = port_of(task, port);
     let host = task.status.ports.iter().find(|found| {
         found.target == port.target
             && found.protocol == port.protocol
@@ -213,6 +214,18 @@ fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
             _ => EndpointState::Draining,
         },
     })
+}
+
+/// A published port as a task knows it. An update may change the target, and the tasks that it has not replaced yet keep
+/// serving on their earlier one.
+fn port_of<'a>(task: &'a Task, port: &'a PortSpec) -> &'a PortSpec {
+    let own = || ingress(&task.ports).filter(|own| own.protocol == port.protocol);
+    match own().any(|own| own.target == port.target) {
+        true => port,
+        false => own()
+            .find(|own| own.published == port.published)
+            .unwrap_or(port),
+    }
 }
 
 /// The PROXY protocol version that a task expects on a port: the one that was configured when the task was

@@ -37,6 +37,17 @@ fn placed() -> World {
 }
 
 #[test]
+fn old_tasks_keep_serving_while_an_update_changes_the_target() {
+    let mut world = placed();
+    world.run_all();
+    let before = lines(&world);
+    world.update(1, |spec| spec.ports[0].target = 9000);
+    assert_eq!(lines(&world), before);
+    world.update(1, |spec| spec.ports = vec![ingress(7000, 9000)]);
+    assert_eq!(lines(&world), ["7000 ng"]);
+}
+
+#[test]
 fn endpoints_are_the_tasks_that_run() {
     let mut world = placed();
     assert_eq!(lines(&world), ["80 ng", "8080 ng"]);

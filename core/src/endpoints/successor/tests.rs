@@ -54,7 +54,7 @@ fn clients_wait_in_every_step_of_an_update() {
     let (mut world, old) = serving(1, |_| {});
     assert_eq!(client(&world), "served");
     world.update(1, |ng| ng.ports[0].target = 81);
-    assert_eq!(client(&world), "waits");
+    assert_eq!(client(&world), "served");
     world.settle();
     let mut members = world.members().into_iter();
     let new = members.find(|task| task.id != old.id).unwrap();
