@@ -102,7 +102,7 @@ pub struct Step {
     pub from: Option<NodeId>,
     /// The task's node after the change.
     pub to: Option<NodeId>,
-    /// Why the task would be pending.
+    /// Why the task would be pending, or why a service changes although no field does.
     pub reason: Option<String>,
     /// The fields that an [`Action::Update`] changes.
     pub differences: Vec<Difference>,

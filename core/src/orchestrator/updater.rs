@@ -452,7 +452,11 @@ impl Update<'_> {
             .is_some_and(|deadline| deadline <= self.now);
         overdue.then(|| {
             let seconds = config.progress_deadline().as_secs();
-            self.fail(&format!("no progress in {seconds} s"))
+            // The pause may stop this task, and with it the evidence.
+            let new = self.slots.iter().filter_map(|change| change.new);
+            let closed = new.flat_map(|task| task.closed_ports(self.now)).next();
+            let cause = closed.map(|port| format!(": {port}")).unwrap_or_default();
+            self.fail(&format!("no progress in {seconds} s{cause}"))
         })
     }
 
@@ -501,7 +505,9 @@ impl Update<'_> {
             let slot = change.slot;
             let runs = |new: &Task| {
                 let watched = new.status.at.after(self.config.monitor());
-                new.is_healthy() && (!is_new(self.service, new) || watched <= self.now)
+                // A task of an earlier attempt may run between two failures.
+                let is_watched = is_new(self.service, new) || new.restart.failures > 0;
+                new.is_healthy() && (!is_watched || watched <= self.now)
             };
             let over = || slot.finished.iter().any(|task| is_over(task, policy));
             slot.members().all(|task| !self.service.is_outdated(task))

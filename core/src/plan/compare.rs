@@ -64,6 +64,10 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
             Some(old) if old.spec != service.spec => {
                 update(object, between(&old.spec, &service.spec))
             }
+            Some(old) if old.spec_version != service.spec_version => Step {
+                reason: Some("its paused update continues".to_owned()),
+                ..step(Action::Update, object)
+            },
             Some(_) => continue,
         });
     }

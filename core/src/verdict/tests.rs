@@ -212,6 +212,29 @@ fn an_update_counts_only_new_tasks_and_fails_in_dockers_words() {
 }
 
 #[test]
+fn a_retry_between_two_crashes_does_not_complete_an_update() {
+    let mut waiting = Waiting::converged(1, |_| {});
+    let old = waiting.world.members().remove(0);
+    waiting.world.update(1, |spec| spec.task.force_update += 1);
+    waiting.again(Aim::Update);
+    waiting.tell(1, TaskState::Ready, |_| {});
+    waiting.world.report(&old.id, TaskState::Shutdown);
+    waiting.restart();
+    waiting.fail(1);
+    waiting.restart();
+    waiting.world.update(1, |_| {});
+    waiting.again(Aim::Update);
+    assert!(
+        waiting
+            .world
+            .state
+            .service(&service_id(1))
+            .unwrap()
+            .is_updating()
+    );
+}
+
+#[test]
 fn an_update_before_the_command_says_nothing_about_it() {
     let mut waiting = Waiting::converged(1, |_| {});
     waiting.world.update(1, |spec| spec.task.force_update += 1);
@@ -423,7 +446,7 @@ fn a_version_that_does_not_answer_replaces_no_further_task() {
     waiting.probe(&[8080], &["0.0.0.0:80"]);
     for expected in [
         "open",
-        "service update paused: update paused due to no progress in 600 s (web: nothing listens on 8080; the task listens on 80)",
+        "service update paused: update paused due to no progress in 600 s: nothing listens on 8080; the task listens on 80 (web)",
     ] {
         waiting.world.pass(Duration::from_secs(400));
         waiting.world.settle();
