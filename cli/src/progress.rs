@@ -166,22 +166,29 @@ pub(crate) async fn follow_deployment(
         layout: Layout::Services,
         check: format!("stack history {}", deployment.stack),
     };
-    let is_over = |answer: &Answer| {
-        answer.deployment.as_ref().is_none_or(|one| {
-            one.state != DeploymentState::Running && (!one.rolls_back || answer.next.is_some())
-        })
+    let has_verdict = |answer: &Answer| {
+        let deployment = answer.deployment.as_ref();
+        deployment.is_none_or(|one| one.state != DeploymentState::Running)
     };
-    let question = Question::Deployment(deployment.id.clone());
-    let Some(answer) = waiting.until(question, is_over).await? else {
+    let question = || Question::Deployment(deployment.id.clone());
+    let Some(mut answer) = waiting.until(question(), has_verdict).await? else {
         return Ok(None);
     };
-    let deployment = answer.deployment.ok_or_else(no_deployment)?;
     // After a later deployment has started, the reports are about that one.
     let reports = match answer.next {
         Some(_) => Vec::new(),
-        None => answer.reports,
+        None => std::mem::take(&mut answer.reports),
     };
-    explain(client, &reports, deployment.failure.as_ref()).await;
+    let failure = answer
+        .deployment
+        .as_ref()
+        .and_then(|one| one.failure.as_ref());
+    explain(client, &reports, failure).await;
+    while answer.next.is_none() && answer.deployment.as_ref().is_some_and(|one| one.rolls_back) {
+        sleep(PAUSE).await;
+        answer = Source::default().ask(client, &question()).await?;
+    }
+    let deployment = answer.deployment.ok_or_else(no_deployment)?;
     let is_rollback = |next: &Deployment| deployment.rolls_back && next.restores.is_some();
     Ok(Some(Ended {
         rollback: answer.next.filter(is_rollback),

@@ -54,6 +54,10 @@ pub use rollback::{NoRollback, rollback, target};
 /// How long staged changes wait for the next one. A client sends one request after the other.
 const STAGED_FOR: Duration = Duration::from_secs(10 * 60);
 
+/// The time between a failure and its rollback. The client reads the last lines of the failed task meanwhile: the rollback
+/// may remove its service.
+const ROLLBACK_AFTER: Duration = Duration::from_secs(2);
+
 /// The maximum length of a stored reason in bytes: a task's error, and the words around it.
 const MAX_REASON_BYTES: usize = 3000;
 
@@ -260,7 +264,10 @@ pub fn advance(state: &State, now: Timestamp, seed: u64) -> Vec<Command> {
             commands.push(Command::ForgetStack { stack });
         } else if latest.state == DeploymentState::Running {
             commands.extend(end(state, latest, now));
-        } else if latest.state == DeploymentState::Failed && latest.rolls_back {
+        } else if latest.state == DeploymentState::Failed
+            && latest.rolls_back
+            && latest.ended_at <= Some(now.before(ROLLBACK_AFTER))
+        {
             commands.extend(roll_back(state, latest, now, &mut random));
         }
     }

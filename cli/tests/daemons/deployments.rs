@@ -180,6 +180,21 @@ fn a_failed_migration_runs_again_and_a_rollback_does_not_run_it() {
 }
 
 #[test]
+fn the_log_of_a_service_is_shown_before_a_rollback_removes_it() {
+    let shop = Shop::new(1);
+    shop.write(&[("db", SLEEPS)], "");
+    shop.stack(0, "deploy");
+    shop.write(
+        &[("db", SLEEPS), ("new", &script("echo no config; exit 3"))],
+        "",
+    );
+    let failed = shop.stack(1, "deploy --rollback-on-failure");
+    assert_has(&failed.stdout, &["shop_new  removed"]);
+    assert_has(&failed.stderr, &["| no config"]);
+    assert!(!failed.stderr.contains("service ps"), "{failed:?}");
+}
+
+#[test]
 fn the_cluster_rolls_back_without_the_client_and_its_leader() {
     let shop = Shop::new(3);
     let write = |keys: &str, content: &str| {

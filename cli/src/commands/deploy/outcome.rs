@@ -4,7 +4,9 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use swarmlet_core::model::{Deployment, DeploymentId, DeploymentState, Failure, Protocol};
+use swarmlet_core::model::{
+    Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, Protocol,
+};
 use swarmlet_core::verdict::{Report, ServedPort};
 
 use crate::args::WaitFlags;
@@ -48,6 +50,11 @@ pub(crate) async fn follow(
         return Ok(ExitCode::SUCCESS);
     };
     let mut failed = Failed::of(failure);
+    let removes_it =
+        |one: &Applied| one.name == failure.service && one.action == AppliedAction::Removed;
+    if rollback.iter().flat_map(|one| &one.applied).any(removes_it) {
+        failed.advice.clear();
+    }
     match rollback {
         Some(rollback) => match roll_back(&rollback, failure, flags, client).await? {
             Some(result) => failed.advice.insert(0, result),
