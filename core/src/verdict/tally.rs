@@ -235,12 +235,15 @@ impl<'a> Tally<'a> {
         (!self.service.waiting && well + waiting.len() == self.newest.len()).then_some(waiting)
     }
 
-    /// The first slot that has failed too often. An update reports its own failures, unless it ignores them, and so
-    /// does a restart policy with a maximum number of attempts.
+    /// The first slot that has failed too often. A restart policy with a maximum number of attempts reports its own
+    /// failures. So does an update, unless it ignores them, or they come later than its monitor time.
     pub(super) fn crashing(&self) -> Option<Failure> {
         let service = self.service;
         let ignores = service.update_config().failure_action() == FailureAction::Continue;
-        if service.spec.task.restart.max_attempts() != 0 || (self.updating && !ignores) {
+        let status = service.update_status.as_ref();
+        let has_noticed = status.is_some_and(|status| status.failures > 0);
+        let is_reported = self.updating && has_noticed && !ignores;
+        if service.spec.task.restart.max_attempts() != 0 || is_reported {
             return None;
         }
         let mut waiting = self.newest.iter().filter(|task| !self.is_well(task));

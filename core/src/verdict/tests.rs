@@ -235,6 +235,27 @@ fn a_retry_between_two_crashes_does_not_complete_an_update() {
 }
 
 #[test]
+fn an_update_fails_if_its_tasks_keep_crashing_after_the_monitor_time() {
+    let mut waiting = Waiting::converged(2, |_| {});
+    let old = waiting
+        .world
+        .members()
+        .into_iter()
+        .find(|task| task.slot == 1);
+    waiting.world.update(1, |spec| spec.task.force_update += 1);
+    waiting.again(Aim::Update);
+    waiting.tell(1, TaskState::Ready, |_| {});
+    waiting.world.report(&old.unwrap().id, TaskState::Shutdown);
+    for _ in 0..MAX_FAILURES {
+        assert_eq!(waiting.verdict(), "open");
+        waiting.restart();
+        waiting.world.pass(MONITOR);
+        waiting.fail(1);
+    }
+    assert!(waiting.verdict().contains("a task failed 3 times in a row"));
+}
+
+#[test]
 fn an_update_before_the_command_says_nothing_about_it() {
     let mut waiting = Waiting::converged(1, |_| {});
     waiting.world.update(1, |spec| spec.task.force_update += 1);

@@ -50,6 +50,13 @@ fn release_and_go_back(shop: &Application<'_>) -> Result<()> {
     shop.set("RELEASE", "2");
     let broken = "import time\ntime.sleep(1)\nsys.exit('release 2 is broken')\nqueue = redis";
     shop.edit("app/web.py", "queue = redis", broken)?;
+    // On a busy machine, Python alone needs longer than the default monitor time to start.
+    let monitored = "deploy: {replicas: 2, update_config: {monitor: 30s}}\n  worker:";
+    shop.edit(
+        "compose.yaml",
+        "deploy: {replicas: 2}\n  worker:",
+        monitored,
+    )?;
     for _ in 0..4 {
         let said = format!(
             "{:#}",
