@@ -10,6 +10,7 @@
 
 mod agent;
 mod alarm;
+mod bound;
 mod cause;
 mod check;
 mod connection;

@@ -2,7 +2,7 @@
 //! and returns the balancer's acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::alarm::{Alarm, Duty};
+pub use crate::bound::reachable;
 use crate::cause::chain;
 use crate::files::Vault;
 use crate::store::Store;
@@ -160,16 +161,6 @@ fn address(
         (Some(address), Some(local)) => SocketAddr::new(*address, local.port()),
         (Some(_) | None, _) => SocketAddr::new(reachable(local), endpoint.address.port()),
     })
-}
-
-/// Returns an address at which this machine reaches a socket that is bound to `bound`.
-#[must_use]
-pub fn reachable(bound: IpAddr) -> IpAddr {
-    match bound {
-        IpAddr::V4(address) if address.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(address) if address.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        bound => bound,
-    }
 }
 
 /// How long the first table waits until the node's own containers were inspected. A running balancer continues with

@@ -171,7 +171,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Command::Exec(args) => {
             return one_thread()?.block_on(async {
-                commands::exec::run(args, Prefer::Cluster, &target.connect().await?).await
+                commands::stack::exec(args, Prefer::Cluster, &target.connect().await?).await
             });
         }
         Command::Service(command) => {

@@ -82,6 +82,7 @@ pub mod random;
 pub mod rebalance;
 pub mod recovery;
 pub mod rejoin;
+mod removal;
 pub mod rerun;
 pub mod restart_policy;
 mod rules;

@@ -194,7 +194,9 @@ impl Attempt {
         // A later table may have another listener for the address.
         let port = || self.chooser.port(self.to);
         let shared = &self.chooser.0.shared;
-        let turn = self.wait.until_turn(port, shared, || Presence::of(client));
+        let turn = self
+            .wait
+            .until_turn(port, shared.limits(), || Presence::of(client));
         let Some(port) = turn.await else {
             return false;
         };

@@ -65,7 +65,8 @@ use self::{certificates::Certificates, names::Names, worker::Worker};
 use crate::{
     network::Network,
     port::Port,
-    shared::{Permit, Shared},
+    room::Permit,
+    shared::Shared,
     table::{Listener, Table},
 };
 

@@ -5,12 +5,12 @@ use std::{
     ops::RangeInclusive,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use tokio::{runtime::Handle, sync::Notify};
+use tokio::runtime::Handle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
@@ -19,6 +19,7 @@ use crate::{
     event::Hub,
     extension::{Connecting, Extension},
     port::Endpoint,
+    room::Room,
     select::EndpointKey,
     settings::{AccessLogState, InForce, Settings, SilenceLimits},
     socket::ephemeral_ports,
@@ -58,19 +59,6 @@ pub(crate) struct Shared {
     next_listening_id: AtomicU32,
 }
 
-/// Counts and limits the client connections, so that accepting pauses before the
-/// descriptors run out.
-#[derive(Debug)]
-pub(crate) struct Room {
-    limit: AtomicUsize,
-    taken: AtomicUsize,
-    emptied: Notify,
-}
-
-/// Permission for one connection, released on drop.
-#[derive(Debug)]
-pub(crate) struct Permit(Arc<Room>);
-
 impl Shared {
     /// Call this on a tokio runtime. `default_connections` is the maximum number of
     /// client connections if the settings do not specify it.
@@ -85,11 +73,7 @@ impl Shared {
         Self {
             timeouts,
             events: Hub::new(),
-            room: Arc::new(Room {
-                limit: AtomicUsize::new(default_connections),
-                taken: AtomicUsize::new(0),
-                emptied: Notify::new(),
-            }),
+            room: Arc::new(Room::new(default_connections)),
             budget: Arc::new(Budget::new(defaults.buffered())),
             sources: Arc::new(Sources::new(defaults.per_source)),
             silence: ArcSwap::default(),
@@ -173,6 +157,11 @@ impl Shared {
         extension.connect(host, endpoint, address)
     }
 
+    /// What limits clients that wait for an endpoint.
+    pub(crate) fn limits(&self) -> (&Timeouts, &Room) {
+        (&self.timeouts, &self.room)
+    }
+
     pub(crate) fn next_key(&self) -> EndpointKey {
         EndpointKey(self.next_key.fetch_add(1, Ordering::Relaxed))
     }
@@ -180,65 +169,5 @@ impl Shared {
     /// Unique until four thousand million sockets were opened.
     pub(crate) fn next_listening_id(&self) -> u32 {
         self.next_listening_id.fetch_add(1, Ordering::Relaxed)
-    }
-}
-
-impl Room {
-    /// Reserves a place for one connection, if there is one.
-    pub(crate) fn take(self: &Arc<Self>) -> Option<Permit> {
-        let before = self.taken.fetch_add(1, Ordering::SeqCst);
-        // Dropped immediately if the limit was already reached.
-        let permit = Permit(Arc::clone(self));
-        (before < self.limit()).then_some(permit)
-    }
-
-    /// Reserves a place for an additional connection to an endpoint. The last quarter is left to
-    /// new clients.
-    pub(crate) fn take_spare(self: &Arc<Self>) -> Option<Permit> {
-        self.has_spare().then(|| self.take())?
-    }
-
-    /// Whether less than three quarters of the places are taken.
-    pub(crate) fn has_spare(&self) -> bool {
-        self.taken() < self.limit() / 4 * 3
-    }
-
-    pub(crate) fn limit(&self) -> usize {
-        self.limit.load(Ordering::Relaxed)
-    }
-
-    /// If the new limit is below the current number, no client is accepted until enough
-    /// connections have ended.
-    fn set_limit(&self, limit: usize) {
-        self.limit.store(limit.max(1), Ordering::Relaxed);
-    }
-
-    /// Current number of connections.
-    pub(crate) fn taken(&self) -> usize {
-        self.taken.load(Ordering::SeqCst)
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.taken() >= self.limit()
-    }
-
-    /// Waits until there is no connection. The result is final only once accepting has
-    /// stopped.
-    pub(crate) async fn until_empty(&self) {
-        loop {
-            let emptied = self.emptied.notified();
-            if self.taken() == 0 {
-                return;
-            }
-            emptied.await;
-        }
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        if self.0.taken.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.0.emptied.notify_waiters();
-        }
     }
 }

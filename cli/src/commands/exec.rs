@@ -14,7 +14,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::stack::name::{self, Prefer};
 use crate::args::ExecArgs;
 use crate::client::{Client, ClientError, call, status_error};
 use crate::terminal::{self, RawMode};
@@ -33,12 +32,11 @@ const BROKEN_PIPE: u8 = 128 + 13;
 ///
 /// # Errors
 /// An error for the user. The failure of the command itself is an exit code.
-pub(crate) async fn run(mut args: ExecArgs, prefer: Prefer, client: &Client) -> Result<ExitCode> {
+pub(crate) async fn run(args: ExecArgs, client: &Client) -> Result<ExitCode> {
     let raw = args.tty && args.interactive;
     if raw && !terminal::is_input() {
         bail!("the input device is not a TTY: leave out --tty (-t)");
     }
-    args.target = name::target(args.target, prefer, client).await;
     let (tty, interactive) = (args.tty, args.interactive);
     let (input, mut messages) = mpsc::channel(WAITING);
     // The queue is empty, so this does not wait.

@@ -14,7 +14,8 @@ use swarmlet_core::model::Service;
 
 use super::{deploy, exec, logs, service};
 use crate::args::{
-    Filter, ServiceLsArgs, ServicePsArgs, StackCommand, StackLsArgs, StackPsArgs, StackServicesArgs,
+    ExecArgs, Filter, ServiceLsArgs, ServicePsArgs, StackCommand, StackLsArgs, StackPsArgs,
+    StackServicesArgs,
 };
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
@@ -50,13 +51,22 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
             let services = existing(client, &stack).await?;
             return logs::stack(&args.flags, (&stack, &chosen), &services, client).await;
         }
-        StackCommand::Exec(args) => return exec::run(args, Prefer::Local, client).await,
+        StackCommand::Exec(args) => return exec(args, Prefer::Local, client).await,
         StackCommand::History(args) => history::history(args, client).await?,
         StackCommand::Rollback(args) => return history::rollback(args, client).await,
         StackCommand::Rm(args) => remove::rm(&args, client).await?,
         StackCommand::Config(_) | StackCommand::Deploy(_) => {}
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs a command in a service that may have its name from the Compose file in this directory.
+///
+/// # Errors
+/// As [`exec::run`].
+pub(crate) async fn exec(mut args: ExecArgs, prefer: Prefer, client: &Client) -> Result<ExitCode> {
+    args.target = name::target(args.target, prefer, client).await;
+    exec::run(args, client).await
 }
 
 fn config(stack: &Stack) -> Result<()> {

@@ -7,7 +7,7 @@ use crate::model::{
     Cidr, LbPolicy, Network, NetworkId, NodeId, NodeState, Service, ServiceId, Task, TaskId,
     TaskState,
 };
-use crate::orchestrator::removal;
+use crate::removal;
 use crate::state::State;
 
 /// Where another node accepts connections to its containers.

@@ -21,7 +21,7 @@
 //! - Jobs fill a limited number of slots at a time (`job.rs`).
 //!
 //! `updater.rs` returns the slots that a rolling update may change now, and the state of the update.
-//! `fallback.rs` chooses the version of new tasks while an update stands still, and `removal.rs` the order in which
+//! `fallback.rs` chooses the version of new tasks while an update stands still, and `core::removal` the order in which
 //! removed services stop.
 
 mod fallback;
@@ -30,7 +30,6 @@ mod job;
 mod ports;
 mod reap;
 mod reconcile_slot;
-pub(crate) mod removal;
 mod replicated;
 pub(crate) mod restart;
 pub(crate) mod slot;

@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::Pass;
 use super::slot::Slot;
-use super::{Pass, removal};
 use crate::command::Command;
 use crate::model::{ClusterSpec, NodeId, Service, Task};
+use crate::removal;
 use crate::scheduler::{self, FAULTY};
 
 /// Stops and deletes the tasks of a service that is being removed, and finally the service.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::{Snapshot, slab::Key};
 use crate::{
     https::Gate,
-    shared::Permit,
+    room::Permit,
     socket::{ConnectError, Socket},
 };
 

@@ -29,7 +29,7 @@ use crate::{
     budget::Charge,
     port::Port,
     proxy::{self, Addresses, Parsed},
-    shared::Permit,
+    room::Permit,
     sources::{Ticket, TooMany},
 };
 

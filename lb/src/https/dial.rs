@@ -55,7 +55,7 @@ impl<'a> Dial<'a> {
             let port = || Some(Arc::clone(self.port));
             let presence = || client.map_or(Presence::Present, Wire::presence);
             // Boxed, so that requests that do not wait need no memory for it.
-            let turn = Box::pin(self.wait.until_turn(port, self.shared, presence));
+            let turn = Box::pin(self.wait.until_turn(port, self.shared.limits(), presence));
             if turn.await.is_none() {
                 break;
             }

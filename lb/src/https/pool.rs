@@ -20,11 +20,7 @@ use super::{
     wire::{Wire, until_lost},
     worker::Worker,
 };
-use crate::{
-    port::Endpoint,
-    select::EndpointKey,
-    shared::{Permit, Shared},
-};
+use crate::{port::Endpoint, room::Permit, select::EndpointKey, shared::Shared};
 
 /// An endpoint and a PROXY header. A connection that began with a header serves only that client.
 pub(super) type Key = (EndpointKey, Vec<u8>);

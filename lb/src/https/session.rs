@@ -29,7 +29,7 @@ use super::{
     tunnel,
     wire::{Stream, Wire, until_lost},
 };
-use crate::{access::End, proxy::Addresses, shared::Permit};
+use crate::{access::End, proxy::Addresses, room::Permit};
 
 /// Limit of hyper's buffers, and so of the head of a message. Common servers allow 8 to 32 KiB.
 pub(super) const BUFFER_LEN: usize = 64 * 1024;

@@ -26,7 +26,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{Port, Tracked};
 use crate::{
-    connection::Step, random::random, select::EndpointKey, shared::Shared, table::EndpointState,
+    connection::Step, random::random, room::Room, select::EndpointKey, table::EndpointState,
+    timeouts::Timeouts,
 };
 
 /// Maximum number of waiting clients of one port: the queue of a listening socket has the same length.
@@ -107,11 +108,10 @@ impl Wait {
     pub(crate) fn next(
         &mut self,
         port: &Arc<Port>,
-        shared: &Shared,
+        (timeouts, room): (&Timeouts, &Room),
         presence: impl FnOnce() -> Presence,
         now: Instant,
     ) -> Step {
-        let (timeouts, room) = (&shared.timeouts, &shared.room);
         let has_paused = std::mem::take(&mut self.has_paused);
         let has_turn = has_paused && port.gives_turn(now);
         if !has_turn && !port.lock().gap.lets_wait(timeouts.gap, now) {
@@ -144,12 +144,12 @@ impl Wait {
     pub(crate) async fn until_turn(
         &mut self,
         port: impl Fn() -> Option<Arc<Port>>,
-        shared: &Shared,
+        limits: (&Timeouts, &Room),
         presence: impl Fn() -> Presence,
     ) -> Option<Arc<Port>> {
         loop {
             let port = port()?;
-            match self.next(&port, shared, &presence, Instant::now()) {
+            match self.next(&port, limits, &presence, Instant::now()) {
                 Step::Connect => return Some(port),
                 Step::Pause(pause) => tokio::time::sleep(pause).await,
                 Step::GiveUp => return None,

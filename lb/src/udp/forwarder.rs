@@ -26,8 +26,9 @@ use crate::{
     engine::Listening,
     health::Outcome,
     port::{Lease, Port},
+    room::Permit,
     select::EndpointKey,
-    shared::{Permit, Shared},
+    shared::Shared,
 };
 
 /// Larger than any datagram.

@@ -12,8 +12,8 @@ use swarmlet_core::model::{
 };
 
 use super::Entry;
+use crate::bound::reachable;
 use crate::check::{Report, Subject};
-use crate::routing::reachable;
 use crate::runtime::{Container, ContainerState, Health};
 
 /// The message of a task whose container is paused.

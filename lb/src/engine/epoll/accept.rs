@@ -11,7 +11,7 @@ use rustix::net::SocketFlags;
 use super::tools::{Token, Tools};
 use crate::{
     engine::{Listening, Snapshot, mailbox::Arrival},
-    shared::Permit,
+    room::Permit,
     socket::{AcceptAdvice, advise},
     syscall::{accept_with, epoll},
 };

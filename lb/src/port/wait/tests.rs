@@ -3,8 +3,8 @@ use crate::{
     health::Outcome,
     port::Endpoint,
     settings::Settings,
+    shared::Shared,
     table::{self, Listener, Policy},
-    timeouts::Timeouts,
 };
 use Presence::{Gone, HungUp, Present};
 
@@ -57,7 +57,7 @@ impl Subject {
 
     fn next(&self, wait: &mut Wait, presence: Presence, at_ms: u64) -> &'static str {
         let now = self.start + Duration::from_millis(at_ms);
-        match wait.next(&self.port, &self.shared, || presence, now) {
+        match wait.next(&self.port, self.shared.limits(), || presence, now) {
             Step::Connect => "connect",
             Step::Pause(_) => "pause",
             Step::GiveUp => "give up",

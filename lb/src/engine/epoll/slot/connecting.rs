@@ -121,9 +121,12 @@ impl Slot {
     pub(super) fn wait(&mut self, tools: &Tools) {
         let tried = self.tried.get_or_insert_default();
         let presence = || self.client.as_ref().map_or(Presence::Gone, Presence::of);
-        let step = tried
-            .wait
-            .next(&self.port, tools.shared(), presence, Instant::now());
+        let step = tried.wait.next(
+            &self.port,
+            tools.shared().limits(),
+            presence,
+            Instant::now(),
+        );
         if step == Step::Connect {
             tried.failed.clear();
             tried.refused.clear();
