@@ -147,7 +147,7 @@ mod tests {
         check(
             "type=container",
             "invalid value 'container' of filter 'type': expected one of node, service, task, network, secret, config, \
-             volume, certificate",
+             volume, certificate, deployment",
         );
         super::check(&filters(&["event=health_status: healthy", "type=node"])).unwrap();
     }
