@@ -1,5 +1,5 @@
 //! Decides whether a service runs as specified. Every command that waits, and every deployment, shows this verdict and
-//! has no rules of its own.
+//! adds no rules.
 //!
 //! ```text
 //! open ─▶ all tasks run ─▶ they have run for `monitor` ─▶ their ports answer ─▶ converged

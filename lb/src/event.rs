@@ -52,7 +52,7 @@ pub enum Event {
     /// ended.
     ShuttingDown,
     /// This subscriber was too slow and missed events, or something has changed that has no
-    /// event of its own: ask for the status.
+    /// separate event: ask for the status.
     Missed {
         /// Number of missed events.
         count: u64,

@@ -22,7 +22,7 @@ The exit code is 0 for success, 1 for an error and 2 for an invalid command line
 ## Global flags
 ";
 
-/// Commands with many common flags, which get a section of their own.
+/// Commands with many common flags, which get a separate section.
 const SHARED: [(&str, &[&str]); 3] = [
     ("Daemon flags", &["init", "join", "doctor", "daemon"]),
     ("Service flags", &["service create", "service update"]),

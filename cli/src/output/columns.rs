@@ -7,7 +7,7 @@ use swarmlet_core::model::printable;
 /// Space between two columns.
 const GAP: usize = 3;
 
-/// Formats headers and rows as one text. Each row is one line, whatever its cells contain.
+/// Formats headers and rows as one text. Each row is one line, even if a cell contains a newline.
 pub(crate) fn columns(headers: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<Cow<'_, str>>> = rows
         .iter()

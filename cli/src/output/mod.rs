@@ -5,7 +5,7 @@
 //! golden test. Data goes to stdout, messages go to stderr.
 //!
 //! Text from outside is escaped at the end of its way: a cell by [`columns`], a line of `inspect --pretty` by [`line`],
-//! and a message by [`crate::message`]. [`print`] escapes whatever is left, but cannot know which newlines are meant.
+//! and a message by [`crate::message`]. [`print`] escapes the rest, but cannot know which newlines are meant.
 
 mod ago;
 mod balancer;

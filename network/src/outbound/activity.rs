@@ -1,7 +1,7 @@
 //! Tells connections that are in use from those that rest in a client's pool, so that a drain waits only for the first.
 //!
 //! The relay knows no protocol. If the client has spoken last, it awaits an answer, however long this takes. If the
-//! task has spoken last, or nobody has, the connection is idle after a silence. The relay never closes it: the client's
+//! task has spoken last, or neither side has, the connection is idle after a silence. The relay never closes it: the client's
 //! next request might be on its way.
 
 use std::convert::Infallible;

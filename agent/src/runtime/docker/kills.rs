@@ -1,7 +1,7 @@
 //! Remembers the engine's `oom` events.
 //!
 //! The engine sends one if any process of a container is killed for lack of memory. `OOMKilled` says less: it stays
-//! true whatever ends the container later, and Docker 20.10 sets it only when the container ends.
+//! true if the container later ends for another reason, and Docker 20.10 sets it only when the container ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -8,7 +8,7 @@
 //! Therefore:
 //!
 //! - The first slots of an update try the new version for the monitor time, and the others follow without a wait.
-//! - Slots that are broken, for whatever reason, are replaced first, and the new version must prove itself there.
+//! - Slots that are broken for any reason are replaced first, and the new version must prove itself there.
 //! - A retry gets no new allowance. The guard counts slots as they are now, not the failures of one update.
 //!
 //! A slot that no node can run says nothing about any version, and does not count. The failure action `continue`
