@@ -45,6 +45,7 @@ mod managers;
 mod membership;
 mod node_report;
 mod notices;
+mod notifier;
 mod peer;
 mod propose;
 pub mod raft;
