@@ -9,16 +9,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 16] = [
+const ALLOWED: [(&str, &[&str]); 17] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
+    ("archive", &[]),
     ("http-client", &[]),
     ("aws/fake", &[]),
     ("aws", &["core", "http-client", "aws-fake"]),
-    ("manager", &["core", "proto", "aws", "http-client"]),
+    (
+        "manager",
+        &["core", "archive", "proto", "aws", "http-client"],
+    ),
     ("registry", &["core"]),
-    ("agent", &["core", "proto", "registry", "aws"]),
+    ("agent", &["core", "archive", "proto", "registry", "aws"]),
     ("lb", &[]),
     ("bpf", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
@@ -26,6 +30,7 @@ const ALLOWED: [(&str, &[&str]); 16] = [
         "daemon",
         &[
             "core",
+            "archive",
             "proto",
             "manager",
             "agent",
@@ -40,7 +45,8 @@ const ALLOWED: [(&str, &[&str]); 16] = [
     (
         "cli",
         &[
-            "core", "proto", "agent", "lb", "network", "daemon", "compose", "registry", "aws",
+            "core", "archive", "proto", "agent", "lb", "network", "daemon", "compose", "registry",
+            "aws",
         ],
     ),
 ];

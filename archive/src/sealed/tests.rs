@@ -1,0 +1,1 @@
+//! Backups are written, damaged and read again.

@@ -1,0 +1,121 @@
+//! Writes a backup.
+
+use std::io::{self, Write};
+use std::iter;
+
+use age::stream::StreamWriter;
+use ring::digest::{Context, SHA256};
+
+use super::{FORMAT, Header, Key, MAGIC, MAX_HEADER_BYTES, PADDING_UNIT, REMAINDER, SKIPPABLE};
+
+/// The default of zstd. It needs about 3 MB, and higher levels are slower than a disk.
+const LEVEL: i32 = 3;
+
+/// Takes the content of a backup. Without [`Writer::finish`], readers refuse the result as truncated.
+pub struct Writer<W: Write> {
+    content: zstd::Encoder<'static, Counted<StreamWriter<Counted<Hashed<W>>>>>,
+}
+
+/// Describes a finished backup as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// The size of the file.
+    pub bytes: u64,
+    /// What `sha256sum` prints for the file.
+    pub sha256: String,
+}
+
+impl<W: Write> Writer<W> {
+    /// Writes the start of a backup to `output`, which needs no buffer.
+    pub fn new(output: W, key: &Key, header: &Header) -> io::Result<Self> {
+        Self::with_format(output, key, FORMAT, &serde_json::to_vec(header)?)
+    }
+
+    pub(super) fn with_format(
+        output: W,
+        key: &Key,
+        format: u32,
+        header: &[u8],
+    ) -> io::Result<Self> {
+        let frame = [MAGIC.as_slice(), &format.to_le_bytes(), header].concat();
+        if frame.len() > MAX_HEADER_BYTES {
+            return Err(io::Error::other("the labels of the backup exceed 1 MiB"));
+        }
+        let recipient = key.0.to_public();
+        let recipients = iter::once(&recipient as &dyn age::Recipient);
+        let encryptor = age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
+        let output = Counted::new(Hashed(output, Context::new(&SHA256)));
+        let mut plain = Counted::new(encryptor.wrap_output(output)?);
+        write_skippable(&mut plain, &frame)?;
+        let mut content = zstd::Encoder::new(plain, LEVEL)?;
+        content.include_checksum(true)?;
+        Ok(Self { content })
+    }
+
+    /// Writes the end, flushes the output and returns it.
+    pub fn finish(self) -> io::Result<(W, Summary)> {
+        let mut plain = self.content.finish()?;
+        let unpadded = (plain.bytes + 8) % PADDING_UNIT;
+        let padding = (PADDING_UNIT + REMAINDER - unpadded) % PADDING_UNIT;
+        write_skippable(&mut plain, &vec![0; padding as usize])?;
+        let Counted { inner, bytes } = plain.inner.finish()?;
+        let Hashed(mut output, hash) = inner;
+        output.flush()?;
+        let hash = hash.finish();
+        let sha256 = String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}")));
+        Ok((output, Summary { bytes, sha256 }))
+    }
+}
+
+impl<W: Write> Write for Writer<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.content.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.content.flush()
+    }
+}
+
+fn write_skippable(output: &mut impl Write, frame: &[u8]) -> io::Result<()> {
+    output.write_all(&SKIPPABLE)?;
+    output.write_all(&(frame.len() as u32).to_le_bytes())?;
+    output.write_all(frame)
+}
+
+struct Counted<W> {
+    inner: W,
+    bytes: u64,
+}
+
+impl<W> Counted<W> {
+    fn new(inner: W) -> Self {
+        Self { inner, bytes: 0 }
+    }
+}
+
+impl<W: Write> Write for Counted<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.inner.write(bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+struct Hashed<W>(W, Context);
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.0.write(bytes)?;
+        self.1.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
