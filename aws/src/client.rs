@@ -1,4 +1,4 @@
-//! Signs and sends calls. All of them are `POST /`, with either JSON or a form.
+//! Signs and sends calls. Except for those of S3, they are `POST /`, with either JSON or a form.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -32,11 +32,11 @@ const CLOCK_TOLERANCE_S: i64 = 30;
 
 /// A client for one account and one default region.
 pub struct Client {
-    http: HttpClient,
-    source: Source,
+    pub(crate) http: HttpClient,
+    pub(crate) source: Source,
     region: OnceCell<String>,
     /// Replaces the addresses of all services.
-    endpoint: Option<String>,
+    pub(crate) endpoint: Option<String>,
     /// How far the clock of AWS is ahead of this host's.
     ahead_s: AtomicI64,
 }
@@ -221,7 +221,7 @@ impl Client {
         ))
     }
 
-    async fn region(&self) -> Result<&String> {
+    pub(crate) async fn region(&self) -> Result<&String> {
         let ask = || async {
             match &self.source {
                 Source::Instance(metadata) => metadata.required("placement/region").await,
@@ -231,7 +231,7 @@ impl Client {
         self.region.get_or_try_init(ask).await
     }
 
-    fn set_clock(&self, response: &Response<Bytes>) {
+    pub(crate) fn set_clock(&self, response: &Response<Bytes>) {
         let date = response
             .headers()
             .get(DATE)
@@ -261,7 +261,7 @@ pub struct Proof {
     pub signature: String,
 }
 
-fn endpoint(service: &str, region: &str) -> String {
+pub(crate) fn endpoint(service: &str, region: &str) -> String {
     let prefix = if service == "ecr" { "api." } else { "" };
     let domain = match region.split('-').next() {
         Some("cn") => "amazonaws.com.cn",

@@ -5,6 +5,7 @@
 //! - [`Metadata`]: what an instance knows about itself, including its notices
 //! - [`ClusterRecord`] and [`Proof`]: how hosts find and trust each other
 //! - [`Departure`]: how a host leaves its load balancers and its Auto Scaling group
+//! - [`store`]: backups in S3 or in files
 //! - [`ecr`]: passwords for images
 //! - [`deploy`]: updates from CI
 //!
@@ -21,7 +22,9 @@ mod metadata;
 mod notices;
 mod proof;
 mod record;
+mod s3;
 mod signature;
+pub mod store;
 #[cfg(test)]
 mod tests;
 mod xml;

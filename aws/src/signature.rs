@@ -1,4 +1,4 @@
-//! Signature Version 4, for requests `POST /`.
+//! Signature Version 4.
 //!
 //! Source: <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html>
 
@@ -21,16 +21,27 @@ pub(crate) struct Signable {
 }
 
 impl Signable {
+    /// The signature of `POST /` with the body.
     pub(crate) fn signature(&self, secret: &str) -> String {
+        self.signature_of(["POST", "/", ""], &sha256(self.body.as_bytes()), secret)
+    }
+
+    /// The signature of a request with this method, path and query, whose body has the hash `payload`. Path and query
+    /// are encoded, and the query is sorted.
+    pub(crate) fn signature_of(
+        &self,
+        [method, path, query]: [&str; 3],
+        payload: &str,
+        secret: &str,
+    ) -> String {
         let headers = self
             .headers
             .iter()
             .map(|(name, value)| format!("{name}:{value}\n"));
         let headers: String = headers.collect();
         let canonical = format!(
-            "POST\n/\n\n{headers}\n{}\n{}",
-            self.names(),
-            sha256(self.body.as_bytes())
+            "{method}\n{path}\n{query}\n{headers}\n{}\n{payload}",
+            self.names()
         );
         let scope = self.scope();
         let text = format!(

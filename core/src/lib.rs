@@ -50,6 +50,7 @@ extern crate self as swarmlet_core;
 pub mod admission;
 pub mod apply;
 pub mod autoscale;
+pub mod backup_sets;
 pub mod certificates;
 pub mod changed;
 pub mod check;

@@ -60,14 +60,27 @@ impl HttpClient {
         request: Request<Bytes>,
         deadline: Duration,
     ) -> Result<Response<Bytes>, Unreachable> {
+        self.send_limited(request, deadline, MAX_BODY_BYTES).await
+    }
+
+    /// As [`send`](Self::send), for an answer of up to `limit_bytes`.
+    ///
+    /// # Errors
+    /// No answer of any status arrived within the deadline, or it is larger.
+    pub async fn send_limited(
+        &self,
+        request: Request<Bytes>,
+        deadline: Duration,
+        limit_bytes: usize,
+    ) -> Result<Response<Bytes>, Unreachable> {
         let host = request.uri().host().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
-        let reason =
-            match tokio::time::timeout(deadline, self.exchange(&host, request, deadline)).await {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(error)) => root_cause(&*error),
-                Err(_) => format!("no answer within {deadline:?}"),
-            };
+        let exchange = self.exchange(&host, request, deadline, limit_bytes);
+        let reason = match tokio::time::timeout(deadline, exchange).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => root_cause(&*error),
+            Err(_) => format!("no answer within {deadline:?}"),
+        };
         Err(Unreachable { host, reason })
     }
 
@@ -76,6 +89,7 @@ impl HttpClient {
         host: &str,
         mut request: Request<Bytes>,
         deadline: Duration,
+        limit_bytes: usize,
     ) -> Result<Response<Bytes>, AnyError> {
         let url = std::mem::take(request.uri_mut());
         if let (Some(path), Some(authority)) = (url.path_and_query(), url.authority()) {
@@ -105,7 +119,7 @@ impl HttpClient {
             .send_request(request.map(Full::new))
             .await?
             .into_parts();
-        let body = Limited::new(body, MAX_BODY_BYTES).collect().await?;
+        let body = Limited::new(body, limit_bytes).collect().await?;
         Ok(Response::from_parts(parts, body.to_bytes()))
     }
 }

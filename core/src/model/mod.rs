@@ -21,6 +21,7 @@ mod id;
 mod image;
 mod invalid;
 mod lifecycle;
+mod location;
 mod log;
 mod mode;
 mod mount;
@@ -74,6 +75,7 @@ pub use id::{ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, Serv
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
+pub use location::{InvalidLocation, Location};
 pub use log::{LogDriver, log_bytes};
 pub use mode::{InvalidMode, ModeKind, ServiceMode};
 pub use mount::{

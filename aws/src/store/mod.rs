@@ -1,0 +1,234 @@
+//! Stores backups at a [`Location`]: in files, or in a bucket of S3 or of a compatible server.
+//!
+//! ```text
+//! let mut upload = store.put(&backup_sets::target(&given, cluster, now, &item)).await?;
+//! upload.write(bytes).await?;
+//! upload.finish().await?;
+//!
+//! let mut download = store.get(&store.find(&given, &item, Some(cluster)).await?).await?;
+//! while let Some(bytes) = download.next().await? { … }
+//! ```
+//!
+//! Both kinds of location behave alike: content appears whole or not at all, and every operation can be repeated.
+//! [`backup_sets`] has the names, and `s3` the table of failures.
+
+mod error;
+mod files;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use swarmlet_core::backup_sets::{self, BackupSet, Entry, Item};
+use swarmlet_core::model::{ClusterId, Location};
+
+pub use error::StoreError;
+use files::NewFile;
+pub use transfer::{Blocking, Download, Upload};
+use transfer::{Origin, Sink};
+
+use crate::client::Client;
+use crate::credentials::{Credentials, Source};
+use crate::error::AwsError;
+use crate::metadata::variable;
+use crate::s3::{Bucket, Parts, Ranges};
+
+/// Reaches files, and buckets with one set of credentials. It is cheap to make and to clone.
+#[derive(Clone)]
+pub struct Store {
+    /// `None` without credentials.
+    client: Option<Arc<Client>>,
+    buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
+}
+
+impl Store {
+    /// Uses the `AWS_*` variables of this process, or else the role of its instance. `AWS_ENDPOINT_URL_S3` or
+    /// `AWS_ENDPOINT_URL` names a compatible server. Missing credentials are an error only when a bucket is used.
+    #[must_use]
+    pub fn from_environment() -> Self {
+        let mut client = Client::from_environment().ok();
+        if let (Some(client), Some(endpoint)) = (&mut client, variable("AWS_ENDPOINT_URL_S3")) {
+            client.endpoint = Some(endpoint);
+        }
+        Self::new(client)
+    }
+
+    /// Uses this server and these permanent keys, and nothing of the environment.
+    #[must_use]
+    pub fn at(endpoint: &str, key_id: &str, secret: &str) -> Self {
+        let source = Source::Fixed(Credentials {
+            access_key_id: key_id.to_owned(),
+            secret_access_key: secret.to_owned(),
+            token: String::new(),
+        });
+        Self::new(Some(Client::new(source, None, Some(endpoint.to_owned()))))
+    }
+
+    pub(crate) fn new(client: Option<Client>) -> Self {
+        Self {
+            client: client.map(Arc::new),
+            buckets: Arc::default(),
+        }
+    }
+
+    /// Begins to write one file or object. Missing directories are created. A bucket is first contacted after 8 MiB, so
+    /// [`check`](Self::check) it before work that is expensive.
+    pub async fn put(&self, location: &Location) -> Result<Upload, StoreError> {
+        let sink = match location {
+            Location::Path(path) => {
+                let file = NewFile::create(path).await;
+                Sink::File(Box::new(
+                    file.map_err(|error| StoreError::of_file("write", location, &error))?,
+                ))
+            }
+            Location::Bucket { bucket, key } => {
+                let bucket = self.bucket(bucket);
+                let bucket =
+                    bucket.map_err(|error| StoreError::of_bucket("write", location, &error))?;
+                Sink::Object(Box::new(Parts::new(bucket, key)))
+            }
+        };
+        Ok(Upload {
+            location: location.clone(),
+            sink,
+            written_bytes: 0,
+            has_gap: false,
+        })
+    }
+
+    /// Begins to read one file or object.
+    pub async fn get(&self, location: &Location) -> Result<Download, StoreError> {
+        let (total_bytes, origin) = match location {
+            Location::Path(path) => {
+                let failed = |error| StoreError::of_file("read", location, &error);
+                let file = tokio::fs::File::open(path).await.map_err(failed)?;
+                let bytes = file.metadata().await.map_err(failed)?.len();
+                (bytes, Origin::File(Box::new(file)))
+            }
+            Location::Bucket { bucket, key } => {
+                let failed = |error| StoreError::of_bucket("read", location, &error);
+                let bucket = self.bucket(bucket).map_err(failed)?;
+                let ranges = Ranges::open(bucket, key).await.map_err(failed)?;
+                (ranges.total_bytes, Origin::Object(Box::new(ranges)))
+            }
+        };
+        Ok(Download {
+            location: location.clone(),
+            origin,
+            total_bytes,
+            unread: Bytes::new(),
+        })
+    }
+
+    /// Everything below a directory or a prefix, sorted by name.
+    pub async fn list(&self, location: &Location) -> Result<Vec<Entry>, StoreError> {
+        let mut entries = match location {
+            Location::Path(path) => files::list(path)
+                .await
+                .map_err(|error| StoreError::of_file("list", location, &error))?,
+            Location::Bucket { bucket, key } => {
+                let failed = |error| StoreError::of_bucket("list", location, &error);
+                let bucket = self.bucket(bucket).map_err(failed)?;
+                bucket.list(&prefix(key)).await.map_err(failed)?
+            }
+        };
+        entries.sort();
+        Ok(entries)
+    }
+
+    /// Removes one file or object, if it exists.
+    pub async fn delete(&self, location: &Location) -> Result<(), StoreError> {
+        match location {
+            Location::Path(path) => files::delete(path)
+                .await
+                .map_err(|error| StoreError::of_file("remove", location, &error)),
+            Location::Bucket { bucket, key } => {
+                let failed = |error| StoreError::of_bucket("remove", location, &error);
+                let bucket = self.bucket(bucket).map_err(failed)?;
+                bucket.delete(key).await.map_err(failed)
+            }
+        }
+    }
+
+    /// The backup sets below a prefix, oldest first.
+    pub async fn sets(&self, location: &Location) -> Result<Vec<BackupSet>, StoreError> {
+        Ok(backup_sets::sets(location, &self.list(location).await?))
+    }
+
+    /// The backup that a user means: the file or the object `….backup` itself, or else the newest backup of `item` below
+    /// the directory or prefix. Among several clusters, `own` is chosen.
+    pub async fn find(
+        &self,
+        given: &Location,
+        item: &Item,
+        own: Option<&ClusterId>,
+    ) -> Result<Location, StoreError> {
+        let is_one = match given {
+            Location::Path(path) => !Path::new(path).is_dir(),
+            Location::Bucket { .. } => backup_sets::names_object(given),
+        };
+        if is_one {
+            return Ok(given.clone());
+        }
+        let sets = self.sets(given).await?;
+        let set = backup_sets::newest(given, &sets, item, own)?;
+        Ok(set.location.join(&item.name()))
+    }
+
+    /// Tries whether [`put`](Self::put) can write this file or object, and leaves nothing there.
+    pub async fn check(&self, location: &Location) -> Result<(), StoreError> {
+        let mut upload = self.put(location).await?;
+        if let Sink::Object(parts) = &mut upload.sink {
+            let begun = parts.begin().await;
+            begun.map_err(|error| StoreError::of_bucket("write", location, &error))?;
+        }
+        upload.abort().await;
+        Ok(())
+    }
+
+    /// Discards what unfinished uploads have left below a directory or prefix. Uploads that still run there fail.
+    pub async fn discard_unfinished(&self, location: &Location) -> Result<(), StoreError> {
+        const VERB: &str = "remove unfinished uploads from";
+        match location {
+            Location::Path(path) => files::delete_partial(path)
+                .await
+                .map_err(|error| StoreError::of_file(VERB, location, &error)),
+            Location::Bucket { bucket, key } => {
+                let failed = |error| StoreError::of_bucket(VERB, location, &error);
+                let bucket = self.bucket(bucket).map_err(failed)?;
+                bucket.abort_uploads(&prefix(key)).await.map_err(failed)
+            }
+        }
+    }
+
+    /// Removes the objects of a set, and no others. If it is interrupted, the set is incomplete and still has its marker.
+    pub async fn delete_set(&self, set: &BackupSet) -> Result<(), StoreError> {
+        self.discard_unfinished(&set.location).await?;
+        for item in set.items.keys().rev() {
+            self.delete(&set.location.join(&item.name())).await?;
+        }
+        if let Location::Path(path) = &set.location {
+            // A directory stays if a user has put other files into it.
+            let _ = tokio::fs::remove_dir(Path::new(path).join("volumes")).await;
+            let _ = tokio::fs::remove_dir(path).await;
+        }
+        Ok(())
+    }
+
+    fn bucket(&self, name: &str) -> Result<Bucket, AwsError> {
+        let client = self.client.clone().ok_or(AwsError::NoCredentials)?;
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let bucket = buckets.entry(name.to_owned());
+        Ok(bucket.or_insert_with(|| Bucket::new(client, name)).clone())
+    }
+}
+
+/// What the keys below `key` begin with.
+fn prefix(key: &str) -> String {
+    match key.is_empty() {
+        true => String::new(),
+        false => format!("{key}/"),
+    }
+}
