@@ -11,7 +11,7 @@ use crate::model::{
     FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec, NewDeployment, Node,
     NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem, Problem, RestartHistory,
     Role, ServiceId, ServiceSpec, StackChange, TaskId, TaskState, TaskStatus, Timestamp,
-    UpdateState, Version,
+    UpdateState, Version, VolumeCopy, VolumeReport,
 };
 
 /// The content of one log entry: commands that were collected for a few milliseconds, because writing one to disk
@@ -208,7 +208,14 @@ pub enum Command {
         id: FileId,
     },
 
-    /// Forgets which node has the data of a volume. The next task with it may start anywhere, with an empty volume.
+    /// Records how the volumes of a node have changed.
+    ReportVolumes(Box<VolumeReport>),
+    /// Makes a copy of a volume the one that tasks use.
+    UseVolume(Box<VolumeCopy>),
+    /// Asks a node to remove a copy of a volume that is not the recorded one.
+    RemoveVolumeCopy(Box<VolumeCopy>),
+    /// Forgets which node has the data of a volume, and gives all its copies up. The next task with it starts with an
+    /// empty volume, on a node without a copy.
     RemoveVolume {
         /// The volume's name.
         name: String,

@@ -78,6 +78,20 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Service(spec) if Setting::uses_schema(spec, 2)),
     },
     ORIGINS,
+    Feature {
+        name: "reports of volumes",
+        schema: 2,
+        is_used: |asked| {
+            matches!(
+                asked,
+                Asked::Command(
+                    Command::ReportVolumes(_)
+                        | Command::UseVolume(_)
+                        | Command::RemoveVolumeCopy(_)
+                )
+            )
+        },
+    },
     FACTS,
     DEPLOYMENTS,
 ];

@@ -4,6 +4,7 @@ mod deployments;
 mod load;
 mod mark;
 mod tasks;
+mod volumes;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,8 +13,8 @@ use std::sync::Arc;
 
 use crate::model::{
     AcmeAccount, Certificate, Cluster, Deployment, DeploymentId, FileId, FileKind, Leader, Network,
-    NetworkId, Node, NodeId, Role, Service, ServiceAddress, ServiceId, Staged, StoredFile, Task,
-    TaskId, Timestamp, Version, Volume,
+    NetworkId, Node, NodeId, NodeVolumes, Role, Service, ServiceAddress, ServiceId, Staged,
+    StoredFile, Task, TaskId, Timestamp, Version, Volume,
 };
 
 pub(crate) use load::{Load, host_ports};
@@ -35,6 +36,7 @@ pub struct State {
     pub(crate) files: BTreeMap<FileId, Arc<StoredFile>>,
     /// By name.
     pub(crate) volumes: BTreeMap<String, Arc<Volume>>,
+    pub(crate) node_volumes: BTreeMap<NodeId, Arc<NodeVolumes>>,
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By name.
     pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,

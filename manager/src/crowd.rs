@@ -56,6 +56,7 @@ pub(crate) fn crowd(count: u32) -> State {
         },
         restart: Default::default(),
         moving: false,
+        volume_identities: Default::default(),
         networks: Vec::new(),
         draining: None,
     };

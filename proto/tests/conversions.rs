@@ -46,6 +46,9 @@ const fn variants() -> usize {
             | Command::LabelFile { .. }
             | Command::RemoveFile { .. }
             | Command::RetireFile { .. }
+            | Command::ReportVolumes(_)
+            | Command::UseVolume(_)
+            | Command::RemoveVolumeCopy(_)
             | Command::RemoveVolume { .. }
             | Command::SetAcmeAccount(_)
             | Command::PutCertificate { .. }
@@ -78,7 +81,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    49
+    52
 }
 
 #[test]

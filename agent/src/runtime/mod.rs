@@ -16,6 +16,7 @@ pub(crate) mod placeholder;
 pub mod plain_files;
 pub mod process;
 pub mod socket_relay;
+pub mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,6 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::exec::{ExecCommand, Execution};
 use self::log::{LogLine, LogQuery};
 pub use self::open::open;
+use self::volume::{HostVolume, HostVolumes};
 
 /// Runs one container per task.
 ///
@@ -126,6 +128,43 @@ pub trait Runtime: Send + Sync {
         _used: &'a BTreeSet<NetworkId>,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Returns the engine's named volumes.
+    fn volumes(&self) -> BoxFuture<'_, Result<HostVolumes, RuntimeError>> {
+        Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Returns a named volume; `None` if there is none.
+    fn volume<'a>(
+        &'a self,
+        _name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<HostVolume>, RuntimeError>> {
+        Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Creates an empty volume with a new identity. Fails with [`RuntimeError::Rejected`] if the name is in use.
+    fn create_volume<'a>(
+        &'a self,
+        _name: &'a str,
+        _labels: &'a BTreeMap<String, String>,
+    ) -> BoxFuture<'a, Result<HostVolume, RuntimeError>> {
+        Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Removes a volume with its data, and the containers of ended tasks that have it. Succeeds without a change if no
+    /// volume has this name and identity. Fails if any other container has it.
+    fn remove_volume<'a>(
+        &'a self,
+        _name: &'a str,
+        _identity: &'a str,
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Says when a volume was created or removed. The stream ends with the connection to the engine.
+    fn volume_events(&self) -> BoxStream<'static, ()> {
+        Box::pin(futures_util::stream::pending())
     }
 
     /// Streams the output of the task's container in order, without reading ahead. With `follow` the stream ends with

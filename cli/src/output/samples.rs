@@ -114,6 +114,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
         home: None,
         node: None,
         generic_names: BTreeMap::new(),
+        volume_identities: BTreeMap::new(),
         spec: service.spec.task.clone(),
         ports: service.spec.ports.clone(),
         spec_version: Version(1),

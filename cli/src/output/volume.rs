@@ -165,6 +165,7 @@ mod tests {
             node: NodeId::from_random(node_number << 100),
             hostname: "old-name".to_owned(),
             is_per_node: false,
+            identity: None,
         }
     }
 

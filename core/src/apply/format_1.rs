@@ -47,6 +47,7 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             node: node.id.clone(),
             hostname: node.description.hostname.clone(),
             is_per_node: nodes.len() > 1,
+            identity: None,
         })
     };
     users.into_iter().filter_map(volume).collect()

@@ -27,6 +27,7 @@ mod task;
 mod tests;
 pub(crate) mod update;
 mod volume;
+mod volume_report;
 
 pub use format_1::leave_format_1;
 pub use rejection::{NothingBefore, Rejection, RejectionKind};
@@ -128,6 +129,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         } => file::label(state, change, id, *expected, labels),
         Command::RemoveFile { id } => file::remove(state, id),
         Command::RetireFile { id } => file::retire(state, change, id),
+        Command::ReportVolumes(report) => volume_report::report(state, change, report),
+        Command::UseVolume(copy) => volume_report::choose(state, change, copy),
+        Command::RemoveVolumeCopy(copy) => volume_report::remove(state, change, copy),
         Command::RemoveVolume { name } => volume::remove(state, name),
 
         Command::SetAcmeAccount(account) => certificate::set_account(state, change, account),

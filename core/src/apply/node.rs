@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::cluster::claim_raft_id;
-use super::{Change, Outcome, Rejection, task, volume};
+use super::{Change, Outcome, Rejection, task, volume, volume_report};
 use crate::changed::Changed;
 use crate::model::{
     ManagerInfo, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem, Problem,
@@ -224,6 +224,8 @@ pub(super) fn remove(state: &mut State, change: Change, id: &NodeId) -> Outcome 
     }
     changed.extend(volume::keep_hostname(state, change, &node));
     state.nodes.remove(id);
+    state.node_volumes.remove(id);
+    changed.extend(volume_report::adopt(state, change));
     Ok(changed)
 }
 

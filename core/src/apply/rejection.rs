@@ -151,6 +151,17 @@ pub enum Rejection {
     /// No node has data of the volume.
     #[error("no such volume: {0}")]
     VolumeNotFound(String),
+    /// The copy is the one that tasks use.
+    #[error(
+        "this copy of volume {0} is the one that tasks use: to delete its data, first give the volume up with \
+         `swarmlet volume rm {0}`"
+    )]
+    CopyInUse(String),
+    /// A user has asked the node to remove the copy.
+    #[error(
+        "this copy of volume {0} is being removed: choose another one from `swarmlet volume ls --all`"
+    )]
+    CopyBeingRemoved(String),
     /// A task may have the volume mounted.
     #[error(
         "volume {name} is in use by task {task}: stop the service first, with `swarmlet service scale {service}=0` or \
@@ -399,6 +410,8 @@ impl Rejection {
             | Self::FilesFull(_)
             | Self::DefaultNetwork
             | Self::VolumeInUse { .. }
+            | Self::CopyInUse(_)
+            | Self::CopyBeingRemoved(_)
             | Self::SubnetInUse { .. }
             | Self::NoFreeSubnet(_)
             | Self::NoAddress(NoAddress::Full { .. })

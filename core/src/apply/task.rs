@@ -62,6 +62,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         home: new.home.clone(),
         node: None,
         generic_names: BTreeMap::new(),
+        volume_identities: BTreeMap::new(),
         networks: Vec::new(),
         spec: service.spec.task.clone(),
         ports: service.spec.ports.clone(),
@@ -129,6 +130,7 @@ pub(super) fn assign(
     task.status.error = None;
     let mut changed = vec![Changed::Task(id.clone())];
     changed.extend(volume::settle(state, change, &task));
+    task.volume_identities = volume::identities(state, &task);
     state.put_placed_task(Arc::new(task));
     Ok(changed)
 }

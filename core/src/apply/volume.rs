@@ -1,10 +1,11 @@
 //! Commands about volumes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection};
+use super::{Change, Outcome, Rejection, task, volume_report};
 use crate::changed::Changed;
-use crate::model::{Node, Task, Volume};
+use crate::model::{Node, NodeId, Task, TaskId, TaskState, Volume};
 use crate::rules::volume::user;
 use crate::state::State;
 
@@ -26,26 +27,100 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             node: node.id.clone(),
             hostname: node.description.hostname.clone(),
             is_per_node: false,
+            identity: state
+                .reported_volume(&node.id, name)
+                .map(|it| it.identity.clone()),
         };
         state.volumes.insert(name.clone(), Arc::new(volume));
     }
     names.into_iter().map(Changed::Volume).collect()
 }
 
-/// Forgets which node has the data of a volume.
+/// The recorded identities of a task's plain volumes.
+pub(super) fn identities(state: &State, task: &Task) -> BTreeMap<String, String> {
+    let identity = |name: String| {
+        let identity = state.volume(&name)?.identity.clone()?;
+        Some((name, identity))
+    };
+    task.plain_volumes()
+        .into_iter()
+        .filter_map(identity)
+        .collect()
+}
+
+/// Records that the data of a volume is the copy with this identity on this node, and tells the node's tasks. Every
+/// other copy is left over from now on. Does nothing if the node does not exist.
+pub(super) fn give(
+    state: &mut State,
+    change: Change,
+    name: &str,
+    node: &NodeId,
+    identity: &str,
+) -> Vec<Changed> {
+    let Some(hostname) = state.node(node).map(|it| it.description.hostname.clone()) else {
+        return Vec::new();
+    };
+    let staying = state.volume(name).filter(|volume| volume.node == *node);
+    let volume = Volume {
+        name: name.to_owned(),
+        version: change.index,
+        created_at: staying.map_or(change.at, |volume| volume.created_at),
+        node: node.clone(),
+        hostname,
+        is_per_node: false,
+        identity: Some(identity.to_owned()),
+    };
+    state.volumes.insert(name.to_owned(), Arc::new(volume));
+    let mut changed = vec![Changed::Volume(name.to_owned())];
+    if let Some(list) = state
+        .node_volumes
+        .get_mut(node)
+        .filter(|it| it.is_given_up(name))
+    {
+        Arc::make_mut(list).given_up.retain(|it| it != name);
+        changed.push(Changed::Node(node.clone()));
+    }
+    // A node without managers also restarts tasks that have ended.
+    let may_start = state
+        .tasks_on(node)
+        .filter(|task| task.desired <= TaskState::Running);
+    let outdated: Vec<(TaskId, BTreeMap<String, String>)> = may_start
+        .map(|task| (task, identities(state, task)))
+        .filter(|(task, new)| new.contains_key(name) && task.volume_identities != *new)
+        .map(|(task, new)| (task.id.clone(), new))
+        .collect();
+    for (id, new) in outdated {
+        let edited = task::edit(state, change, &id, |task| task.volume_identities = new);
+        changed.extend(edited.unwrap_or_default());
+    }
+    changed
+}
+
+/// Forgets which node has the data of a volume, and gives its copies up.
 pub(super) fn remove(state: &mut State, name: &str) -> Outcome {
-    let volume = state
-        .volume(name)
-        .ok_or_else(|| Rejection::VolumeNotFound(name.to_owned()))?;
-    if let Some(task) = user(state, volume) {
-        return Err(Rejection::VolumeInUse {
-            name: name.to_owned(),
+    let mut changed = Vec::new();
+    match state.volume(name) {
+        Some(volume) => {
+            check_unused(state, volume)?;
+            state.volumes.remove(name);
+            changed.push(Changed::Volume(name.to_owned()));
+        }
+        None if state.copies_of(name).next().is_some() => {}
+        None => return Err(Rejection::VolumeNotFound(name.to_owned())),
+    }
+    changed.extend(volume_report::give_up(state, name));
+    Ok(changed)
+}
+
+pub(super) fn check_unused(state: &State, volume: &Volume) -> Result<(), Rejection> {
+    match user(state, volume) {
+        Some(task) => Err(Rejection::VolumeInUse {
+            name: volume.name.clone(),
             task: task.name(),
             service: task.service_name.clone(),
-        });
+        }),
+        None => Ok(()),
     }
-    state.volumes.remove(name);
-    Ok(vec![Changed::Volume(name.to_owned())])
 }
 
 /// Keeps the current host name of a node that is removed, so that messages can still name the node.

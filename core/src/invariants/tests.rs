@@ -69,6 +69,7 @@ fn data(version: Version, node: NodeId) -> Volume {
         node,
         hostname: "n1".to_owned(),
         is_per_node: false,
+        identity: None,
     }
 }
 

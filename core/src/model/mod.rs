@@ -50,6 +50,7 @@ mod tls;
 mod update;
 mod validate;
 mod volume;
+mod volume_report;
 
 pub use autoscale::{Autoscale, Scaling};
 pub use certificate::{
@@ -114,6 +115,9 @@ pub use tls::PortTls;
 pub use update::{Bounds, UpdateState, UpdateStatus};
 pub use validate::MAX_SPEC_BYTES;
 pub use volume::Volume;
+pub use volume_report::{
+    NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport,
+};
 
 #[cfg(test)]
 mod name_tests;

@@ -44,6 +44,10 @@ pub struct Task {
     /// The named generic resources of its node that the task may use, by kind.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub generic_names: BTreeMap<String, Vec<String>>,
+    /// The recorded [identities](super::Volume::identity) of its plain volumes, by name. Its node starts it only with
+    /// these volumes, and creates none of them.
+    #[serde(skip)]
+    pub volume_identities: BTreeMap<String, String>,
     /// The networks of its container, with its address in each. Empty until the task has a node, and on nodes without
     /// a container network.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -3,7 +3,8 @@
 //! The state records which node has the data of each named local volume. `apply` writes this when it assigns the first
 //! task with the volume (`core/src/apply/volume.rs`), and accepts no later assignment to another node
 //! (`core/src/rules/volume.rs`). The scheduler places tasks by the same rule, and explains what they wait for
-//! (`core/src/scheduler/volumes.rs`). Only a user's command removes the record.
+//! (`core/src/scheduler/volumes.rs`). Only a user's command removes the record. `core/src/volumes/mod.rs` describes how
+//! the reports of nodes complete it.
 
 use serde::Serialize;
 
@@ -34,6 +35,15 @@ pub struct Volume {
     /// this. Such a volume ties no task to a node, because moving its tasks together would leave data behind.
     #[serde(rename = "PerNode", skip_serializing_if = "std::ops::Not::not")]
     pub is_per_node: bool,
+    /// The [identity](super::ReportedVolume::identity) of the volume with the data; `None` until the node has reported
+    /// it. From then on, no task starts with another volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+}
+
+impl Volume {
+    /// The identity of a volume that was gone before its node could report it. No volume has it.
+    pub const LOST: &str = "lost";
 }
 
 impl Task {
@@ -42,10 +52,20 @@ impl Task {
     /// Tasks of global services have none: each node has a separate volume for them.
     #[must_use]
     pub fn volumes(&self) -> Vec<String> {
+        self.volumes_that(is_local)
+    }
+
+    /// Those of its [volumes](Self::volumes) that have no driver options, so that their data is lost with them.
+    #[must_use]
+    pub fn plain_volumes(&self) -> Vec<String> {
+        self.volumes_that(|mount| is_local(mount) && mount.options.volume.driver.is_plain())
+    }
+
+    fn volumes_that(&self, counts: fn(&Mount) -> bool) -> Vec<String> {
         if self.home.is_some() {
             return Vec::new();
         }
-        names(&self.spec, |placeholder| match placeholder {
+        names(&self.spec, counts, |placeholder| match placeholder {
             Placeholder::ServiceId => Some(self.service.to_string()),
             Placeholder::ServiceName => Some(self.service_name.clone()),
             Placeholder::TaskSlot => Some(self.slot.to_string()),
@@ -70,7 +90,7 @@ impl ServiceSpec {
         if self.mode.is_global() {
             return Vec::new();
         }
-        names(&self.task, |placeholder| match placeholder {
+        names(&self.task, is_local, |placeholder| match placeholder {
             Placeholder::ServiceId => id.map(ToString::to_string),
             Placeholder::ServiceName => Some(self.name.clone()),
             _ => None,
@@ -80,7 +100,11 @@ impl ServiceSpec {
 
 /// The names of local volumes with their placeholders replaced. If a placeholder has no value, the volume is left out:
 /// it belongs to a single task or to a single node, and no other task ever needs its data.
-fn names(spec: &TaskSpec, value: impl Fn(Placeholder) -> Option<String>) -> Vec<String> {
+fn names(
+    spec: &TaskSpec,
+    counts: fn(&Mount) -> bool,
+    value: impl Fn(Placeholder) -> Option<String>,
+) -> Vec<String> {
     let name = |mount: &Mount| -> Option<String> {
         // Agents reject a name with an invalid placeholder, so no volume gets it.
         let parts = template(&mount.source).ok()?.into_iter();
@@ -91,32 +115,17 @@ fn names(spec: &TaskSpec, value: impl Fn(Placeholder) -> Option<String>) -> Vec<
         parts.collect()
     };
     let mounts = spec.containers.iter().flat_map(|one| &one.mounts);
-    let mut names: Vec<String> = mounts
-        .filter(|one| is_local(one))
-        .filter_map(name)
-        .collect();
+    let mut names: Vec<String> = mounts.filter(|one| counts(one)).filter_map(name).collect();
     names.sort();
     names.dedup();
     names
 }
 
-/// File systems that every node reaches over the network.
-const NETWORK_TYPES: [&str; 6] = ["ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3"];
-
-/// Whether a mount is a named volume whose data is on its node. The engine's driver can also mount a directory or a disk
-/// of the host (`type=none`, `o=bind`). Only a network file system or another driver reaches the same data from every
-/// node.
+/// Whether a mount is a named volume whose data is on its node.
 pub(super) fn is_local(mount: &Mount) -> bool {
-    let driver = &mount.options.volume.driver;
-    let option = |name: &str| driver.options.get(name).map_or("", String::as_str);
-    let device = option("device");
-    let is_remote = NETWORK_TYPES.contains(&option("type"))
-        || device.starts_with("//")
-        || device.contains(":/");
     mount.kind == MountKind::Volume
         && !mount.source.is_empty()
-        && matches!(driver.name.as_str(), "" | "local")
-        && !is_remote
+        && !mount.options.volume.driver.is_shared()
 }
 
 #[cfg(test)]

@@ -121,6 +121,9 @@ impl From<&Command> for v1::Command {
                 certificate: Some(certificate.as_ref().into()),
                 account: account.0,
             }),
+            Command::ReportVolumes(report) => Kind::ReportVolumes(report.as_ref().into()),
+            Command::UseVolume(copy) => Kind::UseVolume(copy.as_ref().into()),
+            Command::RemoveVolumeCopy(copy) => Kind::RemoveVolumeCopy(copy.as_ref().into()),
             Command::RemoveVolume { name } => {
                 Kind::RemoveVolume(v1::RemoveVolume { name: name.clone() })
             }
@@ -347,6 +350,9 @@ impl TryFrom<Kind> for Command {
                 certificate: Box::new(required("certificate", m.certificate)?),
                 account: Version(m.account),
             },
+            Kind::ReportVolumes(m) => Self::ReportVolumes(Box::new(m.try_into()?)),
+            Kind::UseVolume(m) => Self::UseVolume(Box::new(m.try_into()?)),
+            Kind::RemoveVolumeCopy(m) => Self::RemoveVolumeCopy(Box::new(m.try_into()?)),
             Kind::RemoveVolume(m) => Self::RemoveVolume { name: m.name },
             Kind::RemoveNetwork(m) => Self::RemoveNetwork {
                 id: id("id", &m.id, NetworkId::parse)?,

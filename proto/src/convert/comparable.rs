@@ -22,6 +22,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 15]),
     // Volume.is_per_node. It has no feature: only the end of format 1 sets it, when no older manager runs.
     (2, &[500, 6]),
+    // node_volumes, volumes.identity and tasks.volume_identities
+    (2, &[100]),
+    (2, &[500, 100]),
+    (2, &[5, 100]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // tasks.networks.mtu

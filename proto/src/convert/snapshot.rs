@@ -2,8 +2,8 @@
 
 use prost::Message;
 use swarmlet_core::model::{
-    Certificate, Cluster, Deployment, Network, Node, Service, Staged, StoredFile, Task, Timestamp,
-    Version, Volume,
+    Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Service, Staged, StoredFile,
+    Task, Timestamp, Version, Volume,
 };
 use swarmlet_core::state::State;
 
@@ -24,6 +24,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         networks: state.networks().map(Into::into).collect(),
         files: state.files().map(Into::into).collect(),
         volumes: state.volumes().map(Into::into).collect(),
+        node_volumes: state.all_node_volumes().map(Into::into).collect(),
         services: state.services().map(Into::into).collect(),
         tasks,
         specs,
@@ -52,6 +53,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let networks: Vec<Network> = list("networks", snapshot.networks)?;
     let files: Vec<StoredFile> = list("files", snapshot.files)?;
     let volumes: Vec<Volume> = list("volumes", snapshot.volumes)?;
+    let node_volumes: Vec<NodeVolumes> = list("node_volumes", snapshot.node_volumes)?;
     let certificates: Vec<Certificate> = list("certificates", snapshot.certificates)?;
     let services: Vec<Service> = list("services", snapshot.services)?;
     let deployments: Vec<Deployment> = list("deployments", snapshot.deployments)?;
@@ -67,6 +69,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     sorted("networks", networks.iter().map(|network| &network.id))?;
     sorted("files", files.iter().map(|file| &file.id))?;
     sorted("volumes", volumes.iter().map(|volume| &volume.name))?;
+    sorted("node_volumes", node_volumes.iter().map(|one| &one.node))?;
     sorted("certificates", certificates.iter().map(|one| &one.name))?;
     sorted("services", services.iter().map(|service| &service.id))?;
     sorted("tasks", tasks.iter().map(|task| &task.id))?;
@@ -76,6 +79,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let state = State::restore(version, cluster, nodes, networks, services, tasks);
     let leader = optional("leader", snapshot.leader)?;
     let state = state.with_files(files).with_volumes(volumes).led_by(leader);
+    let state = state.with_node_volumes(node_volumes);
     let account = optional("acme_account", snapshot.acme_account)?;
     let state = state.with_certificates(account, certificates);
     let state = state.with_deployments(deployments, staged);

@@ -58,6 +58,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         draining: task.draining.as_ref().map(Into::into),
         generic_names: placement::named(&task.generic_names),
         moving: task.moving,
+        volume_identities: task.volume_identities.clone(),
         home_node_id: task.home.as_ref().map(ToString::to_string),
         networks: task.networks.encode(),
     }
@@ -92,6 +93,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         draining: optional("draining", message.draining)?,
         generic_names: placement::names("generic_names", message.generic_names)?,
         moving: message.moving,
+        volume_identities: message.volume_identities,
         networks: Field::decode("networks", message.networks)?,
     })
 }

@@ -12,11 +12,63 @@ use super::*;
 pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
     let mut all = cluster_commands();
     all.extend(node_commands());
+    all.extend(volume_commands());
     all.extend(service_commands());
     all.extend(task_commands());
     all.extend(lifecycle::commands());
     all.extend(deployment::commands());
     all
+}
+
+fn volume_commands() -> Vec<BoxedStrategy<Command>> {
+    use swarmlet_core::model::{ReportedVolume, VolumeCopy, VolumeRemoval, VolumeReport};
+    let copy = || {
+        (text(), node_id(), text()).prop_map(|(name, node, identity)| {
+            Box::new(VolumeCopy {
+                name,
+                node,
+                identity,
+            })
+        })
+    };
+    let volume = (text(), text(), any::<u64>(), any::<bool>()).prop_map(
+        |(name, identity, driver, is_shared)| ReportedVolume {
+            name,
+            identity,
+            driver,
+            is_shared,
+        },
+    );
+    let removal =
+        (text(), text(), version(), text()).prop_map(|(name, identity, requested, error)| {
+            VolumeRemoval {
+                name,
+                identity,
+                requested,
+                error,
+            }
+        });
+    vec![
+        (
+            node_id(),
+            vec(volume, 0..3),
+            vec(text(), 0..3),
+            any::<bool>(),
+            vec(removal, 0..3),
+        )
+            .prop_map(|(node, present, gone, is_partial, refused)| {
+                Command::ReportVolumes(Box::new(VolumeReport {
+                    node,
+                    present,
+                    gone,
+                    is_partial,
+                    refused,
+                }))
+            })
+            .boxed(),
+        copy().prop_map(Command::UseVolume).boxed(),
+        copy().prop_map(Command::RemoveVolumeCopy).boxed(),
+    ]
 }
 
 fn cluster_commands() -> Vec<BoxedStrategy<Command>> {

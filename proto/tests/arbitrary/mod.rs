@@ -281,6 +281,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
         let (ports, spec_version, created_at, desired, status, restart, (moving, draining)) =
             second;
         Task {
+            volume_identities: [(service_name.clone(), slot.to_string())].into(),
             id,
             version,
             service,
@@ -405,6 +406,7 @@ fn volume() -> impl Strategy<Value = Volume> {
     (name, version(), timestamp(), node_id(), text()).prop_map(
         |(name, version, created_at, node, hostname)| Volume {
             is_per_node: name.len().is_multiple_of(2),
+            identity: name.ends_with('1').then(|| hostname.clone()),
             name,
             version,
             created_at,

@@ -26,6 +26,7 @@ mod resolve;
 mod shutdown;
 mod steps;
 mod storage;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -54,6 +55,7 @@ use self::pulls::Pulls;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
 use super::log::{LogLine, LogQuery};
+use super::volume::{HostVolume, HostVolumes};
 use super::{
     Container, Engine, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent, Scope, go_arch,
 };
@@ -320,6 +322,37 @@ impl Runtime for DockerRuntime {
         used: &'a BTreeSet<NetworkId>,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_unused_networks(scope, used).boxed()
+    }
+
+    fn volumes(&self) -> BoxFuture<'_, Result<HostVolumes, RuntimeError>> {
+        self.list_named().boxed()
+    }
+
+    fn volume<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<HostVolume>, RuntimeError>> {
+        self.inspect_named(name).boxed()
+    }
+
+    fn create_volume<'a>(
+        &'a self,
+        name: &'a str,
+        labels: &'a BTreeMap<String, String>,
+    ) -> BoxFuture<'a, Result<HostVolume, RuntimeError>> {
+        self.create_named(name, labels).boxed()
+    }
+
+    fn remove_volume<'a>(
+        &'a self,
+        name: &'a str,
+        identity: &'a str,
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        self.remove_named(name, identity).boxed()
+    }
+
+    fn volume_events(&self) -> BoxStream<'static, ()> {
+        self.named_events()
     }
 
     fn logs(

@@ -77,6 +77,7 @@ impl DockerRuntime {
         task: &Task,
         ports: &[TaskPort],
     ) -> Result<Creation, RuntimeError> {
+        self.provide_volumes(scope, task).await?;
         self.ensure_networks(scope, task).await?;
         network::write_resolver(scope, task)?;
         if !task.spec.docker_sockets().is_empty() {
@@ -113,6 +114,8 @@ impl DockerRuntime {
     /// Connects a new container to its networks other than the first, because engines before API 1.44 create
     /// containers with a single one, and starts it.
     async fn connect_and_start(&self, task: &Task, id: &str) -> Result<(), RuntimeError> {
+        // The engine replaces a volume that was pruned just before the container was created. Now none can be pruned.
+        self.check_volumes(task).await?;
         let client = self.client(CALL_DEADLINE)?;
         for network in task.networks.iter().skip(1) {
             let request = NetworkConnectRequest {

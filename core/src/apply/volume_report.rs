@@ -1,0 +1,190 @@
+//! Commands about the volumes that nodes have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Change, Outcome, Rejection, volume};
+use crate::changed::Changed;
+use crate::model::{
+    NodeId, NodeVolumes, ReportedVolume, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
+};
+use crate::state::State;
+
+pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -> Outcome {
+    let node = &report.node;
+    if state.node(node).is_none() {
+        return Err(Rejection::NodeNotFound(node.clone()));
+    }
+    let incarnation = state.cluster().map_or(0, |cluster| cluster.incarnation);
+    let before = state.node_volumes(node);
+    let is_first = before.is_none();
+    let after = merged(before, report, incarnation);
+    let mut changed = Vec::new();
+    if before != Some(&after) {
+        state.node_volumes.insert(node.clone(), Arc::new(after));
+        changed.push(Changed::Node(node.clone()));
+    }
+    changed.extend(identify(state, change, node));
+    if is_first && !report.is_partial {
+        changed.extend(note_losses(state, change, node));
+    }
+    changed.extend(adopt(state, change));
+    Ok(changed)
+}
+
+fn merged(before: Option<&NodeVolumes>, report: &VolumeReport, incarnation: u64) -> NodeVolumes {
+    let known = before.iter().flat_map(|list| &list.volumes);
+    let kept = known.filter(|it| !report.gone.contains(&it.name));
+    let all = kept.chain(&report.present);
+    let all: BTreeMap<&str, &ReportedVolume> = all.map(|it| (it.name.as_str(), it)).collect();
+    let mut list = NodeVolumes {
+        node: report.node.clone(),
+        incarnation,
+        volumes: all
+            .values()
+            .take(NodeVolumes::MAX)
+            .map(|&it| it.clone())
+            .collect(),
+        is_partial: report.is_partial || all.len() > NodeVolumes::MAX,
+        given_up: Vec::new(),
+        removals: Vec::new(),
+    };
+    let Some(before) = before else { return list };
+    // What a user said about a volume does not hold for its successor.
+    let stays = |name: &str| all.get(name).copied() == before.get(name);
+    let given_up = before.given_up.iter().filter(|name| stays(name));
+    list.given_up = given_up.cloned().collect();
+    for removal in before.removals.iter().filter(|it| stays(&it.name)) {
+        let mut refused = report.refused.iter();
+        let refused =
+            refused.find(|it| it.name == removal.name && it.requested == removal.requested);
+        list.removals.push(VolumeRemoval {
+            error: refused.unwrap_or(removal).error.clone(),
+            ..removal.clone()
+        });
+    }
+    list
+}
+
+/// The records of a node that have no identity yet.
+fn unidentified<'a>(state: &'a State, node: &NodeId) -> impl Iterator<Item = &'a Volume> {
+    let volumes = state.volumes();
+    volumes.filter(move |it| it.node == *node && it.identity.is_none() && !it.is_per_node)
+}
+
+/// Gives records the identity of the first volume that their node reports.
+fn identify(state: &mut State, change: Change, node: &NodeId) -> Vec<Changed> {
+    let found = unidentified(state, node).filter_map(|it| state.reported_volume(node, &it.name));
+    let found: Vec<ReportedVolume> = found.cloned().collect();
+    let give = |it: ReportedVolume| volume::give(state, change, &it.name, node, &it.identity);
+    found.into_iter().flat_map(give).collect()
+}
+
+/// Marks the volumes that were lost before their node could report them: no task is about to create them.
+fn note_losses(state: &mut State, change: Change, node: &NodeId) -> Vec<Changed> {
+    let is_awaited = |name: &String| {
+        let mut tasks = state.tasks_on(node);
+        tasks.any(|task| task.is_live() && task.volumes().contains(name))
+    };
+    let names = unidentified(state, node).map(|it| it.name.clone());
+    let lost: Vec<String> = names.filter(|name| !is_awaited(name)).collect();
+    let give = |name: String| volume::give(state, change, &name, node, Volume::LOST);
+    lost.into_iter().flat_map(give).collect()
+}
+
+/// Moves the records of removed nodes to their hosts' new nodes. The identity alone is not enough, because a clone of
+/// a disk has it, too, with older data.
+pub(super) fn adopt(state: &mut State, change: Change) -> Vec<Changed> {
+    let heir = |volume: &Volume| {
+        let identity = volume.identity.as_deref().unwrap_or_default();
+        let mut heirs = state.copies_of(&volume.name).filter(|(node, copy)| {
+            node.description.hostname == volume.hostname && copy.is(identity)
+        });
+        let (node, copy) = heirs.next().filter(|_| heirs.next().is_none())?;
+        Some((node.id.clone(), copy.clone()))
+    };
+    let orphans = state
+        .volumes()
+        .filter(|it| !it.is_per_node && state.node(&it.node).is_none());
+    let found: Vec<(NodeId, ReportedVolume)> = orphans.filter_map(heir).collect();
+    let give = |(node, copy): (NodeId, ReportedVolume)| {
+        volume::give(state, change, &copy.name, &node, &copy.identity)
+    };
+    found.into_iter().flat_map(give).collect()
+}
+
+/// Makes a copy the one that tasks use.
+pub(super) fn choose(state: &mut State, change: Change, copy: &VolumeCopy) -> Outcome {
+    let VolumeCopy {
+        name,
+        node,
+        identity,
+    } = copy;
+    let list = current(state, copy)?;
+    if list.pending_removals().any(|it| it.name == *name) {
+        return Err(Rejection::CopyBeingRemoved(name.clone()));
+    }
+    if let Some(volume) = state.volume(name) {
+        if !volume.is_per_node && volume.node == *node && volume.identity.as_ref() == Some(identity)
+        {
+            return Ok(Vec::new());
+        }
+        volume::check_unused(state, volume)?;
+    }
+    Ok(volume::give(state, change, name, node, identity))
+}
+
+/// Asks a node to remove a copy that the record does not name.
+pub(super) fn remove(state: &mut State, change: Change, copy: &VolumeCopy) -> Outcome {
+    let VolumeCopy { name, node, .. } = copy;
+    let mut list = current(state, copy)?.clone();
+    let is_recorded = |volume: &Volume| {
+        let identity = volume.identity.as_deref().unwrap_or_default();
+        volume.is_per_node
+            || (volume.node == *node && list.get(name).is_some_and(|it| it.is(identity)))
+    };
+    if state.volume(name).is_some_and(is_recorded) {
+        return Err(Rejection::CopyInUse(name.clone()));
+    }
+    // Without a record, the next task would adopt the volume while it is being removed.
+    mark_given_up(&mut list, name);
+    list.removals.retain(|it| it.name != *name);
+    list.removals.push(VolumeRemoval {
+        name: name.clone(),
+        identity: copy.identity.clone(),
+        requested: change.index,
+        error: String::new(),
+    });
+    list.removals
+        .sort_by(|one, other| one.name.cmp(&other.name));
+    state.node_volumes.insert(node.clone(), Arc::new(list));
+    Ok(vec![Changed::Node(node.clone())])
+}
+
+/// Marks all known copies of a volume as given up.
+pub(super) fn give_up(state: &mut State, name: &str) -> Vec<Changed> {
+    let mut changed = Vec::new();
+    for list in state.node_volumes.values_mut() {
+        if list.get(name).is_some() && !list.is_given_up(name) {
+            mark_given_up(Arc::make_mut(list), name);
+            changed.push(Changed::Node(list.node.clone()));
+        }
+    }
+    changed
+}
+
+fn mark_given_up(list: &mut NodeVolumes, name: &str) {
+    if let Err(index) = list.given_up.binary_search_by(|it| it.as_str().cmp(name)) {
+        list.given_up.insert(index, name.to_owned());
+    }
+}
+
+/// The list of a copy's node, if the copy is still the one that the user saw.
+fn current<'a>(state: &'a State, copy: &VolumeCopy) -> Result<&'a NodeVolumes, Rejection> {
+    let has_it = |list: &&NodeVolumes| {
+        list.get(&copy.name)
+            .is_some_and(|it| it.identity == copy.identity)
+    };
+    let list = state.node_volumes(&copy.node).filter(has_it);
+    list.ok_or(Rejection::OutOfSequence)
+}
