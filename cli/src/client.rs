@@ -16,6 +16,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::control_client::ControlClient;
 use swarmlet_proto::v1::events_client::EventsClient;
 use swarmlet_proto::v1::exec_client::ExecClient;
+use swarmlet_proto::v1::local_backups_client::LocalBackupsClient;
 use swarmlet_proto::v1::local_balancer_client::LocalBalancerClient;
 use swarmlet_proto::v1::local_client::LocalClient;
 use swarmlet_proto::v1::logs_client::LogsClient;
@@ -125,6 +126,11 @@ impl Client {
     /// Client for requests about this machine.
     pub(crate) fn local(&self) -> LocalClient<Channel> {
         LocalClient::new(self.channel.clone())
+    }
+
+    /// Client for backups of the cluster's state.
+    pub(crate) fn backups(&self) -> LocalBackupsClient<Channel> {
+        LocalBackupsClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_LIMIT_BYTES)
     }
 
     /// Client for requests about this machine's balancer.

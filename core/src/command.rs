@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::model::Restoration;
 use crate::model::{
     AcmeAccount, Certificate, Cluster, ClusterSpec, DeploymentEnd, DeploymentId, FileId, FileKind,
     FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec, NewDeployment, Node,
@@ -71,6 +72,15 @@ pub enum Command {
         role: Role,
         /// The new secret.
         secret: JoinSecret,
+    },
+    /// Records that a user has seen the backup key.
+    ShowBackupKey,
+    /// Applies all staged changes that return the cluster to a backup, or none.
+    Restore(Box<Restoration>),
+    /// Records that a volume no longer waits for its data from a backup set.
+    EndReturn {
+        /// The volume's name.
+        volume: String,
     },
     /// Records which manager leads.
     Lead(Leader),

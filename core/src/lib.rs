@@ -38,6 +38,7 @@
 //!   was given up runs again.
 //! - [`decision`] connects a decider's command with the reason for it.
 //! - [`recovery`] defines the state of a cluster that lost most of its managers.
+//! - [`restore`] returns a cluster to a backup.
 //! - [`events`] tells people what happened, and why; [`leader`] records who leads.
 //! - [`logs`] decides which logs to read, and in which order; [`exec`] in which task a user's command runs.
 //! - [`next_deadline`] says when the deciders must run again although nothing has happened.
@@ -86,6 +87,7 @@ pub mod rejoin;
 mod removal;
 pub mod rerun;
 pub mod restart_policy;
+pub mod restore;
 mod rules;
 pub mod scheduler;
 pub mod schema;

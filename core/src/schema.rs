@@ -92,6 +92,7 @@ pub const FEATURES: &[Feature] = &[
             )
         },
     },
+    RESTORES,
     FACTS,
     DEPLOYMENTS,
 ];
@@ -161,6 +162,20 @@ const DEPLOYMENTS: Feature = Feature {
                     | Command::StartDeployment(_)
                     | Command::EndDeployment(_)
                     | Command::ForgetStack { .. }
+            )
+        )
+    },
+};
+
+/// Only managers see the commands about backups of the cluster, so older workers do not matter.
+const RESTORES: Feature = Feature {
+    name: "restoring a backup",
+    schema: 2,
+    is_used: |asked| {
+        matches!(
+            asked,
+            Asked::Command(
+                Command::ShowBackupKey | Command::Restore(_) | Command::EndReturn { .. }
             )
         )
     },

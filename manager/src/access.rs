@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 54] = [
+const RULES: [(&str, Callers); 55] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
@@ -89,6 +89,7 @@ const RULES: [(&str, Callers); 54] = [
     ("/swarmlet.v1.Raft/PreVote", Callers::Managers),
     ("/swarmlet.v1.Raft/Snapshot", Callers::Managers),
     ("/swarmlet.v1.Raft/TakeOver", Callers::Managers),
+    ("/swarmlet.v1.Restores/ProposeRestore", Callers::Managers),
     ("/swarmlet.v1.Raft/Vote", Callers::Managers),
 ];
 

@@ -27,6 +27,7 @@ mod acme;
 mod autoscaler;
 mod aws;
 mod ca;
+mod cluster_backup;
 mod consistency;
 mod control;
 #[cfg(test)]

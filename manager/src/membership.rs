@@ -236,6 +236,8 @@ fn first_cluster(
         schema: Cluster::SCHEMA,
         next_raft_id: FIRST_RAFT_ID + 1,
         incarnation: 0,
+        is_backup_key_shown: false,
+        returning: None,
     })
 }
 

@@ -24,6 +24,7 @@ mod placement;
 mod ports;
 mod problem;
 mod raw;
+mod restoration;
 mod service;
 #[rustfmt::skip]
 mod settings;

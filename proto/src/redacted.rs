@@ -26,5 +26,8 @@ redacted!(
     LocalJoinRequest,
     RaftMessage,
     RegistryAuth,
+    RestoreClusterRequest,
+    SaveClusterResponse,
+    ShowBackupKeyResponse,
     RootCa,
 );

@@ -31,6 +31,9 @@ const fn variants() -> usize {
             | Command::UpdateCluster { .. }
             | Command::RotateJoinSecret { .. }
             | Command::Lead(_)
+            | Command::ShowBackupKey
+            | Command::Restore(_)
+            | Command::EndReturn { .. }
             | Command::RaiseSchema { .. }
             | Command::AddNode { .. }
             | Command::UpdateNode { .. }
@@ -81,7 +84,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    52
+    55
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The commands. Each one turns its arguments into a validated request, makes one call, and
 //! prints the result.
 
+pub(crate) mod backup_key;
 pub(crate) mod certificate;
 mod change_node;
 pub(crate) mod cluster;

@@ -21,6 +21,7 @@ mod network;
 mod node;
 mod rebalance;
 mod rejection;
+mod restore;
 mod service;
 mod task;
 #[cfg(test)]
@@ -84,6 +85,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::RotateJoinSecret { role, secret } => {
             cluster::rotate_secret(state, change, *role, secret)
         }
+        Command::ShowBackupKey => restore::show_key(state, change),
+        Command::Restore(restoration) => restore::restore(state, change, restoration),
+        Command::EndReturn { volume } => restore::end_return(state, change, volume),
         Command::Lead(leader) => cluster::lead(state, leader),
         Command::RaiseSchema { schema } => cluster::raise_schema(state, change, *schema),
 

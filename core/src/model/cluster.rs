@@ -9,6 +9,7 @@ use super::cidr::Cidr;
 use super::id::{ClusterId, NodeId};
 use super::invalid::{InvalidSpec, invalid};
 use super::node::Role;
+use super::restoration::Returning;
 use super::time::{Timestamp, Version, nanoseconds};
 
 /// The cluster as it is stored in the replicated state.
@@ -40,6 +41,12 @@ pub struct Cluster {
     /// Zero at first. Each disaster recovery ([`recovery`](crate::recovery)) sets a greater number, so that a node
     /// with a smaller one has an outdated state.
     pub incarnation: u64,
+    /// Whether a user has seen the key that opens the cluster's backups.
+    #[serde(skip)]
+    pub is_backup_key_shown: bool,
+    /// Present after a restore on a new host, until all volumes of the backup set have returned.
+    #[serde(skip)]
+    pub returning: Option<Returning>,
 }
 
 impl Cluster {

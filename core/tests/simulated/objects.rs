@@ -78,6 +78,8 @@ pub(crate) fn cluster() -> Cluster {
         schema: Cluster::SCHEMA,
         next_raft_id: 1,
         incarnation: 0,
+        is_backup_key_shown: false,
+        returning: None,
     }
 }
 

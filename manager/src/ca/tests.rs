@@ -36,6 +36,8 @@ pub(crate) fn cluster() -> Cluster {
         schema: Cluster::SCHEMA,
         next_raft_id: 2,
         incarnation: 0,
+        is_backup_key_shown: false,
+        returning: None,
     }
 }
 

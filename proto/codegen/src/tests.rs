@@ -18,7 +18,7 @@ const CONVERSIONS: &str = "../src/convert/settings.rs";
 
 /// Messages with a secret in them. Their `Debug` is written by hand, so that no log line, no
 /// error and no failed assertion ever shows it.
-const SECRET: [&str; 11] = [
+const SECRET: [&str; 14] = [
     "AwsProof",
     "ExecInput",
     "ExecStart",
@@ -29,6 +29,9 @@ const SECRET: [&str; 11] = [
     "JoinTokenResponse",
     "LocalJoinRequest",
     "RegistryAuth",
+    "RestoreClusterRequest",
+    "SaveClusterResponse",
+    "ShowBackupKeyResponse",
     "RootCa",
 ];
 

@@ -7,7 +7,8 @@ use super::field::{array, malformed, nested, record};
 use crate::v1;
 
 record!(Cluster {
-    id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation;
+    id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation,
+    is_backup_key_shown, returning;
     created_at = created_at_ms
 });
 record!(ClusterSpec {

@@ -77,6 +77,9 @@ impl From<&Command> for v1::Command {
                     secret: Some(secret.into()),
                 })
             }
+            Command::ShowBackupKey => Kind::ShowBackupKey(v1::ShowBackupKey {}),
+            Command::Restore(restoration) => Kind::Restore(restoration.as_ref().into()),
+            Command::EndReturn { volume } => Kind::EndReturn(volume.clone()),
             Command::Lead(leader) => Kind::Lead(leader.into()),
             &Command::RaiseSchema { schema } => Kind::RaiseSchema(v1::RaiseSchema { schema }),
             Command::AddNode { node } => Kind::AddNode(v1::AddNode {
@@ -298,6 +301,9 @@ impl TryFrom<Kind> for Command {
                 role: enumeration::<v1::Role, _>("role", m.role)?,
                 secret: required("secret", m.secret)?,
             },
+            Kind::ShowBackupKey(_) => Self::ShowBackupKey,
+            Kind::Restore(m) => Self::Restore(Box::new(m.try_into()?)),
+            Kind::EndReturn(volume) => Self::EndReturn { volume },
             Kind::Lead(m) => Self::Lead(m.try_into()?),
             Kind::RaiseSchema(m) => Self::RaiseSchema { schema: m.schema },
             Kind::AddNode(m) => Self::AddNode {

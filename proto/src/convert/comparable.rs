@@ -26,6 +26,9 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[100]),
     (2, &[500, 100]),
     (2, &[5, 100]),
+    // cluster.is_backup_key_shown and returning
+    (2, &[2, 150]),
+    (2, &[2, 151]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // tasks.networks.mtu

@@ -12,6 +12,7 @@ use super::*;
 pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
     let mut all = cluster_commands();
     all.extend(node_commands());
+    all.extend(restoration::commands());
     all.extend(volume_commands());
     all.extend(service_commands());
     all.extend(task_commands());

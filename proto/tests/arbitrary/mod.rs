@@ -9,6 +9,7 @@ mod https;
 mod lifecycle;
 mod network;
 mod node;
+mod restoration;
 mod spec;
 mod table;
 
@@ -337,7 +338,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
         join_secret(),
         any::<u32>(),
         any::<u64>(),
-        any::<u64>(),
+        (any::<u64>(), any::<bool>(), restoration::returning()),
     )
         .prop_map(
             |(
@@ -350,7 +351,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 manager_secret,
                 schema,
                 next_raft_id,
-                incarnation,
+                (incarnation, is_backup_key_shown, returning),
             )| Cluster {
                 id: ClusterId::from_random(id),
                 version,
@@ -362,6 +363,8 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 schema,
                 next_raft_id,
                 incarnation,
+                is_backup_key_shown,
+                returning,
             },
         )
 }

@@ -33,6 +33,8 @@ pub(in crate::raft) fn init() -> Command {
             schema: Cluster::SCHEMA,
             next_raft_id: 1,
             incarnation: 0,
+            is_backup_key_shown: false,
+            returning: None,
         }),
         node: Box::new(node(0)),
     }

@@ -1,0 +1,152 @@
+//! Commands about backups of the cluster. A restore applies all its changes or none.
+
+use std::sync::Arc;
+
+use super::service::PortCheck;
+use super::{Change, Outcome, Rejection, file, network, service, update};
+use crate::changed::Changed;
+use crate::model::{
+    AcmeAccount, Certificate, FileId, FileKind, FileSpec, Restoration, StackChange, StoredFile,
+    Volume,
+};
+use crate::rules::file::MAX_TOTAL_BYTES;
+use crate::state::State;
+
+/// Records that a user has seen the backup key. Only the first such command changes something.
+pub(super) fn show_key(state: &mut State, change: Change) -> Outcome {
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NoCluster)?;
+    if cluster.is_backup_key_shown {
+        return Ok(Vec::new());
+    }
+    let cluster = Arc::make_mut(cluster);
+    cluster.is_backup_key_shown = true;
+    cluster.version = change.index;
+    Ok(vec![Changed::Cluster])
+}
+
+/// Takes a volume off the list of those that have to return from a backup set.
+pub(super) fn end_return(state: &mut State, change: Change, name: &str) -> Outcome {
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NoCluster)?;
+    let Some(mut returning) = cluster.returning.clone() else {
+        return Ok(Vec::new());
+    };
+    let before = returning.volumes.len();
+    returning.volumes.retain(|volume| volume.name != name);
+    if returning.volumes.len() == before {
+        return Ok(Vec::new());
+    }
+    let cluster = Arc::make_mut(cluster);
+    cluster.returning = (!returning.volumes.is_empty()).then_some(returning);
+    cluster.version = change.index;
+    Ok(vec![Changed::Cluster])
+}
+
+/// Applies the staged changes to a copy of the state, and keeps the copy if its final form is valid.
+pub(super) fn restore(state: &mut State, change: Change, restoration: &Restoration) -> Outcome {
+    let mut next = state.clone();
+    let staged = next.staged.remove(&restoration.id);
+    let parts = staged.as_ref().map_or(&[][..], |staged| &staged.changes);
+    if parts.len() != restoration.changes as usize {
+        return Err(Rejection::NotStaged);
+    }
+    let mut changed = Vec::new();
+    for part in parts {
+        changed.extend(one(&mut next, change, part)?);
+    }
+    // Only the final ports count, so that services may swap them.
+    for part in parts {
+        if let StackChange::PutService { spec, .. } = part
+            && let Some(put) = next.service_named(&spec.name)
+        {
+            service::check_ports(&next, &put.id, &put.spec.ports)
+                .map_err(|cause| cause.of_service(&spec.name))?;
+        }
+    }
+    changed.extend(add_records(&mut next, change, restoration));
+    *state = next;
+    Ok(changed)
+}
+
+fn one(state: &mut State, change: Change, part: &StackChange) -> Outcome {
+    match part {
+        StackChange::PutNetwork { id, spec } => network::create(state, change, id, spec),
+        StackChange::PutFile { id, kind, spec } => put_file(state, change, id, *kind, spec),
+        StackChange::RestoreFile(id) => file::restore(state, change, id),
+        StackChange::RetireFile(id) if state.file(id).is_some() => file::retire(state, change, id),
+        StackChange::RemoveService(id) if state.service(id).is_some() => {
+            service::remove(state, change, id)
+        }
+        StackChange::RetireFile(_) | StackChange::RemoveService(_) => Ok(Vec::new()),
+        StackChange::PutService { id, spec } => {
+            let later = PortCheck::Afterwards;
+            let known = state.service_named(&spec.name);
+            match known.map(|known| (known.id.clone(), known.version)) {
+                Some((id, version)) => update::set_spec(state, change, &id, version, spec, later),
+                None => service::create(state, change, id, spec, later),
+            }
+            .map_err(|cause| cause.of_service(&spec.name))
+        }
+    }
+}
+
+/// Adds a version under its old identifier, or sets its labels. Unlike in a deployment, the version does not become the
+/// current one: a service of the backup may use an earlier version.
+fn put_file(
+    state: &mut State,
+    change: Change,
+    id: &FileId,
+    kind: FileKind,
+    spec: &FileSpec,
+) -> Outcome {
+    if let Some(version) = state.file(id).map(|known| known.version) {
+        return file::label(state, change, id, version, &spec.labels);
+    }
+    let sizes = state.files().map(|file| file.spec.content.0.len());
+    if sizes.sum::<usize>() + spec.content.0.len() > MAX_TOTAL_BYTES {
+        return Err(Rejection::FilesFull(MAX_TOTAL_BYTES >> 20));
+    }
+    let file = StoredFile {
+        id: id.clone(),
+        kind,
+        version: change.index,
+        created_at: change.at,
+        replaced: true,
+        spec: spec.clone(),
+    };
+    state.files.insert(id.clone(), Arc::new(file));
+    Ok(vec![Changed::File(id.clone())])
+}
+
+/// Adds the records that the cluster lacks. An existing one is newer than that of the backup.
+fn add_records(state: &mut State, change: Change, restoration: &Restoration) -> Vec<Changed> {
+    let (version, mut changed) = (change.index, Vec::new());
+    for volume in &restoration.volumes {
+        if state.volume(&volume.name).is_none() {
+            let record = Volume {
+                version,
+                ..volume.clone()
+            };
+            state.volumes.insert(volume.name.clone(), Arc::new(record));
+            changed.push(Changed::Volume(volume.name.clone()));
+        }
+    }
+    if let (None, Some(account)) = (&state.acme_account, &restoration.account) {
+        state.acme_account = Some(Arc::new(AcmeAccount {
+            version,
+            ..account.clone()
+        }));
+        changed.push(Changed::Cluster);
+    }
+    for certificate in &restoration.certificates {
+        let name = &certificate.name;
+        if state.certificate(name).is_none() {
+            let record = Certificate {
+                version,
+                ..certificate.clone()
+            };
+            state.certificates.insert(name.clone(), Arc::new(record));
+            changed.push(Changed::Certificate(name.clone()));
+        }
+    }
+    changed
+}

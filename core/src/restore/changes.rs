@@ -1,0 +1,57 @@
+//! Says what a restore changes. The lines come from the two states, so they cannot promise more than `apply` does.
+
+use crate::model::Service;
+use crate::state::State;
+
+/// One line for each object that differs, sorted. No line contains a secret.
+pub(super) fn between(before: &State, after: &State) -> Vec<String> {
+    let mut lines = Vec::new();
+    for network in after.networks() {
+        if before.network(&network.id).is_none() {
+            lines.push(format!("create network {}", network.spec.name));
+        }
+    }
+    for file in after.files().filter(|file| !file.replaced) {
+        let (kind, name) = (file.kind, &file.spec.name);
+        match before.file_named(kind, name) {
+            None => lines.push(format!("create {kind} {name}")),
+            Some(old) if old.spec != file.spec => lines.push(format!("update {kind} {name}")),
+            Some(_) => {}
+        }
+    }
+    for file in before.files().filter(|file| !file.replaced) {
+        let (kind, name) = (file.kind, &file.spec.name);
+        if after.file_named(kind, name).is_none() {
+            lines.push(format!("remove {kind} {name}"));
+        }
+    }
+    let services = after.services();
+    lines.extend(services.filter_map(|new| service(before.service(&new.id), new)));
+    for volume in after.volumes() {
+        if before.volume(&volume.name).is_none() {
+            let (name, host) = (&volume.name, &volume.hostname);
+            lines.push(format!("expect volume {name} on {host}"));
+        }
+    }
+    for certificate in after.certificates() {
+        if before.certificate(&certificate.name).is_none() {
+            lines.push(format!("create certificate {}", certificate.name));
+        }
+    }
+    lines.sort();
+    lines
+}
+
+fn service(old: Option<&Service>, new: &Service) -> Option<String> {
+    let (name, is_job) = (&new.spec.name, new.spec.mode.is_job());
+    let (verb, effect) = match old {
+        None if is_job => ("create", " (the job runs again)"),
+        None => ("create", ""),
+        Some(old) if new.removing && !old.removing => ("remove", ""),
+        Some(old) if old.spec == new.spec => return None,
+        Some(old) if old.spec_version == new.spec_version => ("update", " (no task is replaced)"),
+        Some(_) if is_job => ("update", " (the job runs again)"),
+        Some(_) => ("update", " (its tasks are replaced)"),
+    };
+    Some(format!("{verb} service {name}{effect}"))
+}

@@ -1,0 +1,104 @@
+//! The state with which one new host continues a cluster from a backup, and the return of its volumes.
+
+use std::sync::Arc;
+
+use super::RestoreError;
+use crate::model::{Cluster, LostVolume, Node, NodeState, Returning, Timestamp, Version};
+use crate::recovery::{self, Survivor};
+use crate::state::State;
+
+/// What the leader does next about the volumes of a backup set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NextReturn<'a> {
+    /// The volume needs no backup any more: it was restored or removed, or its node is back.
+    End(&'a str),
+    /// The volume's node is down or gone.
+    Restore(&'a LostVolume),
+}
+
+/// Returns the state of a new incarnation whose only manager is `host`. Its Raft id must be the backup's next one.
+/// `set` is the location of the backup set, with the names of the volumes in it.
+///
+/// The tasks of the backup stay, so that completed jobs do not run again, and workers that are still there keep their
+/// containers.
+///
+/// # Errors
+/// [`RestoreError`] if this program cannot use the backup.
+pub fn on_new_host(
+    backup: &State,
+    mut host: Node,
+    set: Option<(&str, &[String])>,
+    now: Timestamp,
+) -> Result<State, RestoreError> {
+    let mut cluster = backup.cluster().cloned().ok_or(RestoreError::NoCluster)?;
+    if cluster.schema > Cluster::SCHEMA {
+        return Err(RestoreError::Newer(cluster.schema));
+    }
+    let manager = host.manager.clone().ok_or(RestoreError::NoCluster)?;
+    cluster.next_raft_id = cluster.next_raft_id.max(manager.raft_id.saturating_add(1));
+    cluster.returning = set.and_then(|(set, names)| returning(backup, set, names));
+    // Only a user who has the key gets here.
+    cluster.is_backup_key_shown = cluster.schema >= 2;
+
+    let now = backup.time().max(now);
+    // The terms of the new log start at one, and the recorded leader of a later term would hide them.
+    let mut state = backup.clone().led_by(None);
+    state.cluster = Some(Arc::new(cluster));
+    state.staged.clear();
+    for node in state.nodes.values_mut() {
+        if node.status.state == NodeState::Ready {
+            let status = &mut Arc::make_mut(node).status;
+            status.state = NodeState::Unknown;
+            status.since = now;
+            status.message = "the node has not reported since the restore".to_owned();
+        }
+    }
+    (host.version, host.created_at, host.status.since) = (Version::default(), now, now);
+    let survivor = Survivor {
+        node: host.id.clone(),
+        address: manager.address,
+        now,
+    };
+    state.nodes.insert(host.id.clone(), Arc::new(host));
+    let mut state =
+        recovery::go_on_alone(&state, &survivor).map_err(|_| RestoreError::NoCluster)?;
+    let version = state.version();
+    let left_behind = state.nodes.values_mut();
+    for node in left_behind.filter(|node| node.superseded && node.version == version) {
+        Arc::make_mut(node).status.message = "the swarm continues without this manager since \
+             `swarmlet cluster restore`; if the node comes back, run `swarmlet leave --force` on it \
+             and join it again"
+            .to_owned();
+    }
+    Ok(state)
+}
+
+fn returning(backup: &State, set: &str, names: &[String]) -> Option<Returning> {
+    let saved = backup.volumes();
+    let saved = saved.filter(|volume| !volume.is_per_node && names.contains(&volume.name));
+    let volumes: Vec<LostVolume> = saved
+        .map(|volume| LostVolume {
+            name: volume.name.clone(),
+            node: volume.node.clone(),
+        })
+        .collect();
+    let set = set.to_owned();
+    (!volumes.is_empty()).then_some(Returning { set, volumes })
+}
+
+/// The next step for each volume of the backup set. A volume whose node may still report has none.
+pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
+    let returning = state.cluster().and_then(|it| it.returning.as_ref());
+    let volumes = returning.into_iter().flat_map(|it| &it.volumes);
+    volumes.filter_map(|lost| {
+        let record = state.volume(&lost.name);
+        if record.is_none_or(|record| record.node != lost.node) {
+            return Some(NextReturn::End(&lost.name));
+        }
+        match state.node(&lost.node).map(|node| node.status.state) {
+            Some(NodeState::Ready) => Some(NextReturn::End(&lost.name)),
+            Some(NodeState::Unknown) => None,
+            Some(NodeState::Down) | None => Some(NextReturn::Restore(lost)),
+        }
+    })
+}

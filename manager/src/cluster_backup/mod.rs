@@ -1,0 +1,5 @@
+//! Backups of the cluster's state.
+
+mod sealed;
+
+pub(crate) use sealed::{key, write};
