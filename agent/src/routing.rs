@@ -39,6 +39,9 @@ pub struct SinkError(pub String);
 pub struct RoutedTable {
     /// The table's version.
     pub version: u64,
+    /// Whether a manager has sent it since the agent started. It then replaces any table, because the cluster's state
+    /// may have been restored. A table from the disk must not replace a later one that the balancer still has.
+    pub is_confirmed: bool,
     /// One listener per published port.
     pub listeners: Vec<RoutedListener>,
     /// What listeners with TLS need.
@@ -141,6 +144,7 @@ pub(crate) fn route(
         .collect();
     RoutedTable {
         version: table.version.0,
+        is_confirmed: false,
         listeners,
         https: table.https.clone(),
     }
@@ -178,6 +182,8 @@ pub(crate) struct Router {
     /// Local address on which tasks have their ports.
     pub(crate) local: IpAddr,
     pub(crate) store: Store,
+    /// The table that was on the disk when the agent started.
+    pub(crate) stored: Option<Arc<Table>>,
     /// Seals the keys of certificates before a table is stored.
     pub(crate) vault: Vault,
     pub(crate) sink: Arc<dyn TableSink>,
@@ -233,6 +239,8 @@ impl Router {
                         return;
                     }
                     self.offer(&mut tables, &mut own, &mut offered).await;
+                    // The balancer may have had this version before, and then has nothing new to report.
+                    from_sink.mark_changed();
                 }
                 Ok(()) = own.changed() => self.offer(&mut tables, &mut own, &mut offered).await,
                 changed = from_sink.changed() => {
@@ -269,7 +277,11 @@ impl Router {
             self.worker.routed(own.number);
             return;
         };
-        let routed = route(&table, &self.node, self.local, &own);
+        let is_stored = |stored: &Arc<Table>| Arc::ptr_eq(stored, &table);
+        let routed = RoutedTable {
+            is_confirmed: !self.stored.as_ref().is_some_and(is_stored),
+            ..route(&table, &self.node, self.local, &own)
+        };
         if offered.refused.is_none() && offered.routed.as_ref() == Some(&routed) {
             self.worker.routed(own.number);
             return;
@@ -305,6 +317,9 @@ impl Router {
             } else {
                 report.version = durable;
             }
+        } else if report.version > offered.version {
+            // The table is from an earlier agent, and may be from before a restore.
+            report.version = 0;
         }
         reports.send_replace(report);
     }

@@ -193,6 +193,7 @@ fn parts(
         node: NodeId::from_random(1),
         local: Ipv4Addr::LOCALHOST.into(),
         store: store.clone(),
+        stored: None,
         vault: Vault::open(tempfile::tempdir().unwrap().path(), b"key")
             .unwrap()
             .0,

@@ -14,6 +14,7 @@ mod farewell;
 mod link;
 mod order;
 mod receive;
+mod rewind;
 mod serve;
 
 use std::net::SocketAddr;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{NodeDescription, Role};
+use swarmlet_core::model::{NodeDescription, Role, Version};
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::{IdentityStore, channel};
@@ -84,6 +85,8 @@ pub(crate) struct Session {
     pub(crate) engine: watch::Receiver<bool>,
     pub(crate) reports: watch::Receiver<SinkReport>,
     pub(crate) tables: watch::Sender<Option<Arc<Table>>>,
+    /// The version of the session's welcome, until its first table has arrived: see [`rewind`].
+    pub(crate) confirmed: Option<Version>,
     pub(crate) connected: watch::Sender<Connection>,
     /// What the node observes about itself and the other nodes.
     pub(crate) views: Views,
@@ -283,6 +286,7 @@ impl Session {
         }
         tracing::info!(%manager, "connected to a manager");
         self.expulsion = Expulsion::default();
+        self.confirmed = (welcome.version > 0).then_some(Version(welcome.version));
         self.connected.send_replace(Connection {
             manager: Some(manager),
             error: None,

@@ -74,7 +74,8 @@ impl Daemon {
             "" => record.advertise,
             requested => advertise(requested, record.settings.listen, None)?,
         };
-        manager.may_go_on_alone(address != record.advertise).await?;
+        // An only manager that was restored at its old address needs a new incarnation, too: workers may know a later one.
+        manager.may_go_on_alone(!requested.is_empty()).await?;
         Ok(NodeRecord {
             advertise: address,
             external: !is_own(address.ip()),

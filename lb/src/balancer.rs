@@ -248,7 +248,7 @@ impl Balancer {
     }
 
     async fn set_table(&mut self, table: Table) -> Result<Ack, ApplyError> {
-        if table.version < self.version {
+        if table.version < self.version && !table.may_go_back {
             return Err(ApplyError::Old {
                 offered: table.version,
                 current: self.version,

@@ -24,6 +24,9 @@ pub struct Table {
     /// because addresses that only this node knows can change without a change of
     /// the cluster's state.
     pub version: u64,
+    /// Whether it also replaces a table with a greater version: the cluster's state was restored, or may have been.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_go_back: bool,
     /// One entry for each published port.
     pub listeners: Vec<Listener>,
     /// Hosts of the endpoints. Each host is probed. If a host does not answer,

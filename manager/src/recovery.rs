@@ -28,7 +28,7 @@ pub enum NotAlone {
     /// This is the only manager, and it leads.
     #[error(
         "this is the only manager of its swarm and its leader, so no recovery is needed; if its \
-         address has changed, specify the new one with --advertise-addr"
+         address has changed or it was restored, specify its address with --advertise-addr"
     )]
     OnlyManager,
     /// Enough managers are reachable to elect a leader soon.
@@ -52,8 +52,8 @@ pub enum NotAlone {
 
 impl Manager {
     /// Checks whether this manager may continue without the others. It may do so only without a leader, and if too
-    /// few managers answer to elect one. `moves` says that the manager gets another address, which is also allowed
-    /// for the only manager of a cluster.
+    /// few managers answer to elect one. `moves` says that the user has named its address, as after a restore, which
+    /// is also allowed for the only manager of a cluster.
     ///
     /// # Errors
     /// [`NotAlone`] says why recovery is not allowed.

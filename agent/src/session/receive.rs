@@ -8,8 +8,8 @@ use swarmlet_core::model::TaskId;
 use swarmlet_proto::convert::{Malformed, ReadAssignments};
 use swarmlet_proto::v1;
 
-use super::Session;
 use super::link::SessionError;
+use super::{Session, rewind};
 use crate::worker::Assignments;
 
 impl Session {
@@ -47,16 +47,14 @@ impl Session {
         Ok(())
     }
 
-    fn take_table(&self, table: Table) {
-        self.tables.send_if_modified(|current| {
-            // A manager that lags behind must not give the balancer an older table.
-            let newer = current
-                .as_ref()
-                .is_none_or(|current| current.version < table.version);
-            if newer {
-                *current = Some(Arc::new(table));
-            }
-            newer
+    fn take_table(&mut self, table: Table) {
+        let confirmed = self.confirmed.take();
+        self.tables.send_if_modified(|held| {
+            let Some(next) = rewind::next(held.as_deref(), table, confirmed) else {
+                return false;
+            };
+            *held = Some(Arc::new(next));
+            true
         });
     }
 

@@ -58,6 +58,45 @@ async fn assignments_come_in_and_everything_else_goes_out() {
     assert_eq!(node.runtime.running(), [task.id], "its task goes on");
 }
 
+#[tokio::test]
+async fn only_a_confirmed_state_sets_a_node_back() {
+    let Begun {
+        mut manager,
+        node,
+        agent,
+        task,
+        mut session,
+        ..
+    } = begun().await;
+    session.send(table(70)).await;
+    session.hears_version(70).await;
+
+    drop(session);
+    let mut session = manager.welcomed(std::slice::from_ref(&task)).await;
+    session.send(table(60)).await;
+    session.send(table(71)).await;
+    session.hears_version(71).await;
+
+    drop(session);
+    let mut session = manager.welcomed_at(9, std::slice::from_ref(&task)).await;
+    session.send(table(7)).await;
+    session.hears_version(7).await;
+    session.send(table(6)).await;
+    session.send(table(10)).await;
+    session.hears_version(10).await;
+    assert_eq!(*node.sink.applied.lock().unwrap(), [70, 71, 7, 10]);
+    assert!(node.sink.last.borrow().is_confirmed);
+    agent.stop().await;
+
+    // The balancer may have a later table than the disk.
+    let agent = node.start(&[manager.address]).await;
+    let mut last = node.sink.last.subscribe();
+    let stored = last.wait_for(|table| !table.is_confirmed);
+    let version = limited("the stored table", stored).await.unwrap().version;
+    assert_eq!(version, 10);
+    agent.stop().await;
+}
+
 /// It says so once, and stops its tasks only after the manager has ended the session.
 #[tokio::test]
 async fn a_node_that_leaves_says_so_before_its_tasks_stop() {
@@ -382,6 +421,7 @@ async fn an_engine_that_comes_back_is_described_anew() {
         heartbeat_ms: 50,
         spec: None,
         incarnation: 0,
+        version: 0,
     };
     session.send(Kind::Welcome(welcome)).await;
     let described = |said| match said {

@@ -23,6 +23,7 @@ mod output;
 mod placement;
 mod reach;
 mod remote;
+mod rewound;
 mod roles;
 mod secrets;
 mod stacks;

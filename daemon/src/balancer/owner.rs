@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swarmlet_agent::{Alarm, SinkError, SinkReport};
 use swarmlet_lb::Event;
-use swarmlet_lb::control::ClientError;
+use swarmlet_lb::control::{ClientError, Refusal};
 use swarmlet_lb::table::Table;
 use swarmlet_network::table::Published;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -221,7 +221,9 @@ impl Owner {
         // old socket is left.
         self.listeners.keep_only(&table);
         let sent = link.set_table(&table).await;
-        if !sent.as_ref().is_err_and(ClientError::is_refusal) {
+        // A balancer of version 0.1.0 never goes back to a lower version.
+        let is_older = matches!(sent, Err(ClientError::Refused(Refusal::OldTable { .. })));
+        if (is_older && table.may_go_back) || !sent.as_ref().is_err_and(ClientError::is_refusal) {
             // Also if the process does not understand it: its successor does.
             self.table = Some(table.clone());
         }

@@ -27,6 +27,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
     let https = &table.https;
     Table {
         version: table.version,
+        may_go_back: table.is_confirmed,
         listeners,
         hosts: hosts
             .into_iter()

@@ -42,6 +42,8 @@ const MAX_CLIENTS: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause after a failed accept; the usual cause is a lack of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Interval for checking that the socket's file still exists. A successor waits this long for the ports.
+const LOOK: Duration = Duration::from_millis(500);
 
 /// Why the control socket cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +69,7 @@ pub enum SocketError {
 #[derive(Debug)]
 pub(crate) struct ControlSocket {
     listener: UnixListener,
-    _place: Place,
+    place: Place,
 }
 
 /// The file of the control socket, which is removed on drop.
@@ -116,7 +118,7 @@ impl ControlSocket {
         let file = std::fs::symlink_metadata(path).map_err(io_error)?;
         Ok(Self {
             listener,
-            _place: Place {
+            place: Place {
                 path: path.to_owned(),
                 file: (file.dev(), file.ino()),
             },
@@ -125,6 +127,18 @@ impl ControlSocket {
 
     /// Serves clients until the task is dropped.
     pub(crate) async fn serve(self, service: Service) {
+        let retire = async {
+            self.place.lost().await;
+            tracing::warn!(
+                "the control socket was removed, and another balancer has its path: releasing the ports"
+            );
+            // As in a hand-over, connections may last as long as their peers.
+            service.end.ask(Duration::MAX);
+        };
+        tokio::join!(retire, self.accept(&service));
+    }
+
+    async fn accept(&self, service: &Service) {
         let room = Arc::new(Semaphore::new(MAX_CLIENTS));
         loop {
             let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
@@ -148,15 +162,30 @@ impl ControlSocket {
     }
 }
 
-impl Drop for Place {
-    fn drop(&mut self) {
+impl Place {
+    /// Where the file is now; `None` if it was removed.
+    fn current(&self) -> Option<PathBuf> {
         let is_ours = |path: &PathBuf| {
             std::fs::symlink_metadata(path).is_ok_and(|file| (file.dev(), file.ino()) == self.file)
         };
         // A successor may have moved it.
         let aside = aside::path(&self.path, self.file.1);
-        if let Some(path) = [&self.path, &aside].into_iter().find(|path| is_ours(path))
-            && let Err(error) = std::fs::remove_file(path)
+        [self.path.clone(), aside].into_iter().find(is_ours)
+    }
+
+    /// Resolves once the file is gone and another balancer listens at its path, as after a restore of the node's
+    /// directory. No client can reach this balancer then, and it would keep the ports with an outdated table.
+    async fn lost(&self) {
+        while self.current().is_some() || UnixStream::connect(&self.path).await.is_err() {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if let Some(path) = self.current()
+            && let Err(error) = std::fs::remove_file(&path)
         {
             tracing::warn!(path = %path.display(), %error, "cannot remove the control socket");
         }

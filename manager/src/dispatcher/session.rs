@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use swarmlet_core::model::{NodeDescription, NodeId, NodeState};
+use swarmlet_core::model::{NodeDescription, NodeId, NodeState, Version};
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::v1;
@@ -118,7 +118,7 @@ impl Session {
             agent: hello.agent,
             address: self.address,
         };
-        timeout(CURRENT_WAIT, self.current(speaker))
+        let confirmed = timeout(CURRENT_WAIT, self.current(speaker))
             .await
             .map_err(|_| Status::unavailable("this manager's state is not current"))??;
         tracing::info!(node = %self.node, "session started");
@@ -137,7 +137,7 @@ impl Session {
             end = self.listen(inbound, speaker) => end,
             end = async {
                 self.reaches(NodeState::Ready).await;
-                self.tell(&place).await
+                self.tell(&place, confirmed).await
             } => end,
             status = self.leaderless() => Err(status),
         }
@@ -188,8 +188,9 @@ impl Session {
     /// Waits until this manager has applied everything that was committed when the session started. A replica that
     /// has just restarted does not know the latest tasks, and its complete set would make the agent stop them.
     ///
-    /// The leader is asked for the latest version. It refuses an agent that runs on a copy of the node's host.
-    async fn current(&self, speaker: Speaker) -> Result<(), Status> {
+    /// The leader is asked for the latest version, which is returned. It refuses an agent that runs on a copy of the
+    /// node's host. Agents rely on this wait when they take a table with a lower version (`agent/src/session/rewind.rs`).
+    async fn current(&self, speaker: Speaker) -> Result<Version, Status> {
         if self.raft.watch_leadership().borrow().is_self {
             self.intake.admit(&self.node, speaker)?;
         }
@@ -199,7 +200,7 @@ impl Session {
         };
         let version = catch_up(&self.raft, &self.dialer, request).await?;
         self.feed.reached(version).await;
-        Ok(())
+        Ok(version)
     }
 
     async fn listen(
@@ -244,6 +245,10 @@ impl Session {
                     let mut table = node_report::table(&self.reader, table);
                     let state = self.raft.state();
                     table.draining.retain(|id, _| state.task(id).is_some());
+                    // The table is from before a restore, and says nothing about the drains of this state.
+                    if table.version > state.version().0 {
+                        table.version = 0;
+                    }
                     report.table = Some(table);
                 }
                 Some(From::Description(description)) => {
@@ -266,13 +271,14 @@ impl Session {
         Ok(())
     }
 
-    async fn tell(&self, place: &Place) -> Result<(), Status> {
+    async fn tell(&self, place: &Place, confirmed: Version) -> Result<(), Status> {
         let mut states = self.raft.watch_state();
         let mut feed = self.feed.subscribe();
 
         let state = states.borrow_and_update().clone();
         let common = feed.borrow_and_update().clone();
-        self.send(To::Welcome(self.welcome(&state)?)).await?;
+        self.send(To::Welcome(self.welcome(&state, confirmed)?))
+            .await?;
         let (mut told, messages) = Told::first(&state, common, &self.node)?;
         for message in messages {
             self.send(message).await?;
@@ -294,7 +300,7 @@ impl Session {
         }
     }
 
-    fn welcome(&self, state: &State) -> Result<v1::Welcome, Status> {
+    fn welcome(&self, state: &State, confirmed: Version) -> Result<v1::Welcome, Status> {
         let node = state.node(&self.node).ok_or_else(|| removed(&self.node))?;
         let cluster = state.cluster();
         let spec = cluster
@@ -305,6 +311,7 @@ impl Session {
             heartbeat_ms: u64::try_from(heartbeat.as_millis()).unwrap_or(u64::MAX),
             spec: Some((&node.spec).into()),
             incarnation: cluster.map_or(0, |cluster| cluster.incarnation),
+            version: confirmed.0,
         })
     }
 

@@ -97,6 +97,11 @@ impl Manager {
 
     /// Opens a session up to its first complete set of assignments.
     pub(super) async fn welcomed(&mut self, tasks: &[Task]) -> Opened {
+        self.welcomed_at(0, tasks).await
+    }
+
+    /// The same, with the version that a quorum has confirmed.
+    pub(super) async fn welcomed_at(&mut self, version: u64, tasks: &[Task]) -> Opened {
         let mut session = self.session().await;
         let Some(Said::Hello(hello)) = limited("hello", session.said.recv()).await else {
             panic!("no hello");
@@ -106,6 +111,7 @@ impl Manager {
             heartbeat_ms: 50,
             spec: None,
             incarnation: 0,
+            version,
         };
         session.send(Kind::Welcome(welcome)).await;
         let assignments = v1::Assignments {

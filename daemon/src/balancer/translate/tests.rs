@@ -42,6 +42,7 @@ fn tables_are_translated() {
     let routed = RoutedTable {
         https: swarmlet_core::endpoints::Https::default(),
         version: 7,
+        is_confirmed: false,
         listeners: vec![
             listener(80, Protocol::Tcp, own),
             listener(53, Protocol::Udp, None),
