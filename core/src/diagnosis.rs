@@ -8,10 +8,13 @@
 //! |---|---|---|
 //! | yes | continue | its port is closed to those nodes |
 //! | yes | stopped, too | it is down: its state already says so |
+//! | they are refused | stopped | its daemon has stopped, and its containers may run (`silent.rs`) |
 //! | no | stopped | it is cut off from the managers |
 //!
 //! Clock readings come with the heartbeats. Problems are part of the state (`Node::problems`), so that every manager
 //! can report them to every node. A node without a session reports what it knows itself.
+
+mod silent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -311,7 +314,8 @@ type PortRanges = Vec<(u16, u16)>;
 /// The problems of one node, except for its clock.
 fn found(state: &State, heard: &Heard, node: &Node) -> Vec<ProblemKind> {
     if node.status.state != NodeState::Ready {
-        return cut_off(state, heard, node).into_iter().collect();
+        let found = cut_off(state, heard, node).or_else(|| silent::find(state, heard, node));
+        return found.into_iter().collect();
     }
     let Some(observation) = heard.observations.get(&node.id) else {
         return Vec::new();

@@ -149,7 +149,7 @@ pub fn is_routable(state: &State, task: &Task) -> bool {
 /// The states of nodes whose tasks of a service get connections.
 ///
 /// A node that is silent towards the managers may still serve. It is used if no other node serves: the balancers notice
-/// if it does not answer.
+/// if it does not answer. This includes a node that is down, for as long as its host answers.
 fn serving_nodes(state: &State, service: &ServiceId) -> &'static [NodeState] {
     const READY: &[NodeState] = &[NodeState::Ready];
     let serves = |task: &Task| {
@@ -159,7 +159,7 @@ fn serving_nodes(state: &State, service: &ServiceId) -> &'static [NodeState] {
     if state.tasks_of(service).any(serves) {
         READY
     } else {
-        &[NodeState::Ready, NodeState::Unknown]
+        &[NodeState::Ready, NodeState::Unknown, NodeState::Down]
     }
 }
 
@@ -246,7 +246,8 @@ fn proxy_protocol(task: &Task, port: &PortSpec) -> Option<ProxyProtocol> {
 fn task_node<'a>(state: &'a State, task: &Task, serving: &[NodeState]) -> Option<&'a Node> {
     let running = task.status.state == TaskState::Running && task.desired <= TaskState::Running;
     let node = state.node(task.node.as_ref()?)?;
-    (running && serving.contains(&node.status.state)).then_some(node)
+    let is_gone = node.status.state == NodeState::Down && !node.host_answers();
+    (running && !is_gone && serving.contains(&node.status.state)).then_some(node)
 }
 
 fn ingress(ports: &[PortSpec]) -> impl Iterator<Item = &PortSpec> {

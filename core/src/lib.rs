@@ -33,6 +33,7 @@
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
 //! - [`difference`] lists the fields in which two specifications differ.
+//! - [`data_warnings`] warns about specifications that lose or damage data.
 //! - [`condition`] says in one word how a service is doing.
 //! - [`restart_policy`] decides whether an ended task gets a successor, and [`rerun`] whether a service that
 //!   was given up runs again.
@@ -58,6 +59,7 @@ pub mod check;
 pub mod clock;
 pub mod command;
 pub mod condition;
+pub mod data_warnings;
 mod deadline;
 pub mod decision;
 pub mod deployment;

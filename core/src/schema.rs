@@ -71,6 +71,11 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Problem(ProblemKind::Impaired(_))),
     },
+    Feature {
+        name: "reports of stopped daemons",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Problem(ProblemKind::Silent)),
+    },
     // This entry stands for all rows of the table of settings that have `schema: 2`.
     Feature {
         name: "a service setting of version 0.2",
@@ -117,15 +122,17 @@ pub fn drop_early_origins(state: &State, spec: &mut ServiceSpec) {
     }
 }
 
-/// What a node observes about a container besides its state: closed ports, and kills for memory. The rest of a status
-/// must not wait for them, so they are left out: see [`without_early_facts`].
+/// What a node observes about a container besides its state: closed ports, kills for memory, and the volumes of its
+/// image. The rest of a status must not wait for them, so they are left out: see [`without_early_facts`].
 const FACTS: Feature = Feature {
     name: "reports of closed ports and of kills for memory",
     schema: 2,
     is_used: |asked| match asked {
         Asked::Command(Command::ReportTask { status, .. }) => {
             let mut container = status.container.iter();
-            container.any(|it| it.probed.is_some() || it.memory_kill.is_some())
+            container.any(|it| {
+                it.probed.is_some() || it.memory_kill.is_some() || !it.image_volumes.is_empty()
+            })
         }
         _ => false,
     },
@@ -145,6 +152,7 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
     if let Some(container) = status.container.as_mut().filter(|_| !records_facts(state)) {
         container.probed = None;
         container.memory_kill = None;
+        container.image_volumes.clear();
     }
     status
 }

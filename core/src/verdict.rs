@@ -30,6 +30,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::data_warnings;
 use crate::model::{
     Condition, Failure, RestartCondition, Service, ServiceId, Task, TaskState, Timestamp,
     UpdateState, UpdateStatus,
@@ -168,6 +169,11 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
         Some(failure) => report.verdict = Verdict::Failed(failure),
         None if case.tally.is_complete() => case.verify(&mut report),
         None => {}
+    }
+    if report.verdict != Verdict::Open {
+        let tasks = case.tally.newest.iter().copied();
+        let unnamed = data_warnings::unnamed_volumes(&service.spec, tasks);
+        report.warnings.extend(unnamed);
     }
     report
 }

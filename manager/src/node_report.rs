@@ -11,7 +11,7 @@ use std::time::Instant;
 use prost::Message;
 use swarmlet_core::diagnosis::Observation;
 use swarmlet_core::model::{
-    NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp, cut,
+    ContainerStatus, NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp, cut,
 };
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::{LenientReader, Malformed};
@@ -145,6 +145,9 @@ pub(crate) fn statuses(
             container.id = cut(mem::take(&mut container.id), TaskStatus::MAX_TEXT_BYTES);
             container.listening.truncate(MAX_PORTS);
             container.unbound.truncate(MAX_PORTS);
+            let paths = &mut container.image_volumes;
+            paths.retain(|path| path.len() <= TaskStatus::MAX_TEXT_BYTES);
+            paths.truncate(ContainerStatus::MAX_IMAGE_VOLUMES);
         }
         status.ports.truncate(MAX_PORTS);
         statuses.insert(task, status);

@@ -259,6 +259,8 @@ pub struct Container {
     pub host_address: Option<IpAddr>,
     /// Its state.
     pub state: ContainerState,
+    /// The paths that its image declares with `VOLUME`, sorted.
+    pub image_volumes: Vec<String>,
     /// The last result of the runtime's own health check, if the check fails.
     pub failing: Option<String>,
     /// Grows each time the kernel kills one of its processes for lack of memory. Zero if no kill is known, and one if

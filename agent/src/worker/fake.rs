@@ -238,6 +238,7 @@ fn container(task: &TaskId, ports: &[TaskPort], state: ContainerState) -> Contai
         host_address: (!ports.is_empty()).then(|| "127.0.0.1".parse().unwrap()),
         state,
         failing: None,
+        image_volumes: Vec::new(),
         last_memory_kill: 0,
     }
 }

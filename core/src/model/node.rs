@@ -11,7 +11,7 @@ use super::cidr::Cidr;
 use super::id::NodeId;
 use super::lifecycle::Lifecycle;
 use super::ports::{PortMode, PortSpec, Protocol};
-use super::problem::Problem;
+use super::problem::{Problem, ProblemKind};
 use super::resources::Resources;
 use super::time::{Timestamp, Version};
 
@@ -46,6 +46,16 @@ pub struct Node {
     /// Its origin and its future.
     #[serde(flatten)]
     pub lifecycle: Lifecycle,
+}
+
+impl Node {
+    /// Whether other nodes reach its host although its heartbeats have stopped. Its containers may then still run.
+    #[must_use]
+    pub fn host_answers(&self) -> bool {
+        let mut kinds = self.problems.iter().map(|problem| &problem.kind);
+        self.status.state != NodeState::Ready
+            && kinds.any(|kind| matches!(kind, ProblemKind::Silent | ProblemKind::CutOff { .. }))
+    }
 }
 
 /// The user's specification of a node.

@@ -4,13 +4,15 @@
 //! ties them to none. Two databases on the same files would destroy them there as well.
 //!
 //! Such data needs two more rules. A task that must leave its node stops before its replacement starts, and an
-//! unhealthy task counts as failed only once its container has stopped. A node that is down is not waited for.
+//! unhealthy task counts as failed only once its container has stopped. A node that is down is waited for only while its
+//! host answers (`core/src/scheduler/writers.rs`).
 
 use super::container::TaskSpec;
 use super::mode::ServiceMode;
 use super::mount::{Mount, MountKind};
-use super::service::Service;
+use super::service::{Service, ServiceSpec};
 use super::settings::UpdateOrder;
+use super::task::Task;
 use super::template::{Part, Placeholder, template};
 use super::volume::is_local;
 
@@ -27,16 +29,28 @@ impl Mount {
     /// Whether a task on another node may use the same data: the volume has a driver or options such as `type=nfs`, or
     /// the path may belong to a network file system.
     fn may_be_shared(&self) -> bool {
-        let is_inside = |directory: &&str| {
-            let rest = self.source.strip_prefix(*directory);
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
         let is_everywhere = match self.kind {
-            MountKind::Bind => !OF_THE_HOST.iter().any(is_inside),
+            MountKind::Bind => !self.is_of_the_host(),
             MountKind::Volume => !is_local(self),
             MountKind::Tmpfs => false,
         };
         is_everywhere && !self.contains(Placeholder::is_of_task_or_node)
+    }
+
+    fn is_of_the_host(&self) -> bool {
+        let is_inside = |directory: &&str| {
+            let rest = self.source.strip_prefix(*directory);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        self.kind == MountKind::Bind && OF_THE_HOST.iter().any(is_inside)
+    }
+
+    /// Its data, as messages name it.
+    pub(crate) fn describe(&self) -> String {
+        match self.kind {
+            MountKind::Volume => format!("volume {}", self.source),
+            MountKind::Bind | MountKind::Tmpfs => self.source.clone(),
+        }
     }
 
     /// Whether its source or an option of its driver contains such a placeholder.
@@ -72,6 +86,51 @@ impl TaskSpec {
     }
 }
 
+impl Task {
+    /// Names data on shared storage to which both tasks write, if there is any.
+    pub(crate) fn data_shared_with(&self, other: &Self) -> Option<String> {
+        let theirs = || other.spec.shared_data().map(|mount| other.storage(mount));
+        let mut own = self.spec.shared_data();
+        let mount = own.find(|mount| theirs().any(|place| place == self.storage(mount)))?;
+        Some(self.expand(&mount.describe()))
+    }
+
+    /// Where the data of a shared mount is. Volumes with different names may mount the same export.
+    fn storage(&self, mount: &Mount) -> String {
+        let device = mount.options.volume.driver.options.get("device");
+        self.expand(device.unwrap_or(&mount.source).trim_end_matches('/'))
+    }
+
+    /// Replaces the placeholders that shared data may have.
+    fn expand(&self, text: &str) -> String {
+        let parts = template(text).unwrap_or_default().into_iter();
+        let parts = parts.map(|part| match part {
+            Part::Text(text) => text.into_owned(),
+            Part::Placeholder(Placeholder::ServiceId) => self.service.to_string(),
+            Part::Placeholder(Placeholder::ServiceName) => self.service_name.clone(),
+            Part::Placeholder(_) => self.place(),
+        });
+        parts.collect()
+    }
+}
+
+impl ServiceSpec {
+    /// A mount with data, local or shared, to which only one task writes unless an update overlaps two.
+    pub(crate) fn exclusive_data(&self) -> Option<&Mount> {
+        let is_exclusive = |mount: &Mount| match self.mode {
+            ServiceMode::Replicated { replicas } => {
+                replicas == 1 || mount.contains(|found| found == Placeholder::TaskSlot)
+            }
+            ServiceMode::Global {} => mount.kind == MountKind::Bind || !mount.may_be_shared(),
+            ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob {} => false,
+        };
+        let is_of_task = |found| matches!(found, Placeholder::TaskId | Placeholder::TaskName);
+        let mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
+        let mut data = mounts.filter(|mount| mount.is_written() && !mount.is_of_the_host());
+        data.find(|mount| is_exclusive(mount) && !mount.contains(is_of_task))
+    }
+}
+
 impl Service {
     /// Whether the tasks of a slot must never run at the same time, not even on different nodes, because nobody else
     /// writes to their data. Services whose replicas share their data, and services that are updated start-first, allow
@@ -86,7 +145,8 @@ impl Service {
             update.order() == UpdateOrder::StartFirst || update.bounds(self.spec.mode, 1).is_some();
         let is_of_slot = |found| found == Placeholder::TaskSlot;
         let mut data = self.spec.task.shared_data();
-        !may_overlap && data.any(|mount| replicas == 1 || mount.contains(is_of_slot))
+        // The last task of a service that is scaled to zero may still run.
+        !may_overlap && data.any(|mount| replicas <= 1 || mount.contains(is_of_slot))
     }
 }
 

@@ -43,6 +43,8 @@ pub enum ProblemKind {
         /// The port on which managers accept calls.
         port: u16,
     },
+    /// The node's heartbeats do not arrive, but its host answers. Its containers probably still run.
+    Silent,
     /// The node's clock differs from that of most nodes.
     #[serde(rename_all = "PascalCase")]
     Clock {
@@ -203,6 +205,9 @@ impl ProblemKind {
                 "{at} is alive, but its heartbeats do not reach the managers ({}) on TCP {port}",
                 list(managers.iter().map(ToString::to_string))
             ),
+            Self::Silent => format!(
+                "the daemon of {at} does not report, but its host answers: its containers may still run"
+            ),
             Self::Clock { ahead_ms } => {
                 let side = if *ahead_ms > 0 { "ahead of" } else { "behind" };
                 let seconds = ahead_ms.unsigned_abs().div_ceil(1000);
@@ -261,6 +266,11 @@ impl ProblemKind {
                 at.address,
                 list(managers.iter().map(|manager| manager.address.to_string()))
             ),
+            Self::Silent => format!(
+                "start swarmlet there (`systemctl restart swarmlet`), or stop its containers and run `swarmlet node rm \
+                 --force {}`",
+                at.hostname
+            ),
             Self::Clock { .. } => {
                 "set the clock, and enable a time service (chrony, or `timedatectl set-ntp true`)"
                     .to_owned()
@@ -307,6 +317,7 @@ impl ProblemKind {
         match self {
             Self::Closed { .. } => "closed",
             Self::CutOff { .. } => "cut-off",
+            Self::Silent => "silent",
             Self::Clock { .. } => "clock",
             Self::Disk { .. } => "disk",
             Self::Engine { .. } => "engine",

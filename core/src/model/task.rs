@@ -305,6 +305,9 @@ pub struct ContainerStatus {
     /// Targets of published UDP ports that its programs have not bound yet.
     #[serde(rename = "UnboundUDP", skip_serializing_if = "Vec::is_empty")]
     pub unbound: Vec<u16>,
+    /// The paths that its image declares with `VOLUME`, sorted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub image_volumes: Vec<String>,
     /// Whether its published TCP ports answer: see [`Task::reach`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probed: Option<Probed>,
@@ -317,6 +320,9 @@ pub struct ContainerStatus {
 impl ContainerStatus {
     /// In `listening`: every port is open.
     pub const ALL_PORTS: u16 = 0;
+
+    /// The maximum number of [`image_volumes`](Self::image_volumes). Each status goes through the managers' log.
+    pub const MAX_IMAGE_VOLUMES: usize = 16;
 
     /// The text for a [`memory_kill`](Self::memory_kill).
     pub const MEMORY_KILL: &str = "a process was killed for memory";

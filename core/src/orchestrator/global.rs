@@ -3,6 +3,7 @@
 //! ```text
 //! node joins, comes back, becomes active, is labelled → it gets a task
 //! node is down, drained, removed, relabelled          → its task ends and is not replaced
+//! node is down, its host answers, no other has a task → its task stays
 //! node is paused by a user                            → its task stays unchanged
 //! ```
 //!
@@ -15,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::reconcile_slot::{self, SlotPlan};
 use super::slot::{self, Slot};
 use super::{Pass, updater};
-use crate::model::{NodeId, Service, Task};
-use crate::scheduler::{self, keeps, takes, wanted};
+use crate::model::{Node, NodeId, Service, Task};
+use crate::scheduler::{self, keeps, keeps_last, takes, wanted};
 use crate::state::State;
 
 pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
@@ -70,9 +71,8 @@ impl<'a> Homes<'a> {
             surplus: BTreeSet::new(),
         };
         for (&number, slot) in slots.iter().filter(|(_, slot)| slot.is_occupied()) {
-            let home = slot
-                .home
-                .filter(|id| state.node(id).is_some_and(|node| keeps(node, service)));
+            let stays = |node: &Node| keeps(node, service) || keeps_last(state, node, service);
+            let home = slot.home.filter(|id| state.node(id).is_some_and(stays));
             match home {
                 Some(home) if !homes.slots.contains_key(home) => {
                     homes.slots.insert(home, number);

@@ -48,7 +48,7 @@ use crate::model::{
     Node, NodeId, NodeState, Service, ServiceMode, Task, TaskState, TaskStatus, Timestamp,
 };
 use crate::random::Random;
-use crate::scheduler::{dependencies, displacement};
+use crate::scheduler::{dependencies, displacement, is_awaited};
 use crate::state::State;
 
 pub use global::nowhere;
@@ -95,7 +95,7 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
     let is_down = |node: &&Node| node.status.state == NodeState::Down;
     let on_it = state.nodes().filter(is_down);
     let on_it = on_it.flat_map(|node| state.tasks_on(&node.id));
-    for task in on_it.filter(|task| is_lost(task)) {
+    for task in on_it.filter(|task| is_lost(task) && !is_awaited(state, task)) {
         let cause = "its node was down when the task had to stop";
         let command = Command::ReportTask {
             id: task.id.clone(),

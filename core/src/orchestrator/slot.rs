@@ -77,12 +77,12 @@ impl<'a> Slot<'a> {
 
     /// Whether a task may still write to the slot's data, after it was told to stop or must leave its node.
     ///
-    /// A node that is down reports no end. Its tasks were given up, whether they still run or not.
+    /// A node that is down reports no end. Its tasks are given up, unless its host still answers.
     pub(crate) fn has_writer(&self, state: &State) -> bool {
         let mut others = self.leaving.iter().chain(&self.displaced);
         others.any(|task| {
             let node = task.node.as_ref().and_then(|id| state.node(id));
-            node.is_some_and(|node| node.status.state != NodeState::Down)
+            node.is_some_and(|node| node.status.state != NodeState::Down || node.host_answers())
         })
     }
 

@@ -27,3 +27,12 @@ pub(crate) fn keeps(node: &Node, service: &Service) -> bool {
         && node.status.state != NodeState::Down
         && suits(node, &service.spec.task)
 }
+
+/// Whether a node that is down keeps its task: its host answers, and no other node could serve instead.
+pub(crate) fn keeps_last(state: &State, node: &Node, service: &Service) -> bool {
+    node.host_answers()
+        && !service.spec.mode.is_job()
+        && node.spec.availability != Availability::Drain
+        && suits(node, &service.spec.task)
+        && wanted(state, service) == 0
+}

@@ -23,12 +23,14 @@ mod rank;
 mod tests;
 mod tree;
 mod volumes;
+mod writers;
 
 pub(crate) use balance::moves;
 pub(crate) use census::{FAULTY, is_recent_failure};
 pub(crate) use displaced::{Displacement, displacement, is_displaced, is_evicted};
-pub(crate) use eligible::{keeps, takes, wanted};
+pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub use filter::Refusal;
+pub(crate) use writers::is_awaited;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -80,6 +82,7 @@ pub fn schedule(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
     let mut given = Given::default();
     let mut decisions = Vec::new();
     for tasks in groups {
+        let tasks = writers::admit(state, tasks, &mut decisions);
         let mut left = tasks.as_slice();
         while !left.is_empty() {
             let done = place(state, now, seed, left, &mut given, &mut decisions);

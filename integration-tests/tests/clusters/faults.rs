@@ -27,4 +27,5 @@ mod quorum;
 mod registry;
 mod siege;
 mod workers;
+mod writers;
 mod writes;

@@ -34,6 +34,7 @@ use futures_util::Stream;
 use tonic::{Request, Response, Status};
 
 use swarmlet_core::command::Command;
+use swarmlet_core::data_warnings;
 use swarmlet_core::model::{
     NetworkId, NodeSpec, Role, Service, ServiceId, Task, UpdateStatus, Version,
 };
@@ -233,10 +234,12 @@ impl Control for ControlService {
             // A client that repeats a change waits for the same update, and must learn its result.
             let is_repeated = spec == service.spec && service.is_updating();
             let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
+            let mut warnings = ports::warnings(state, &spec);
+            warnings.extend(data_warnings::two_writers(&spec));
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),
-                ports::warnings(state, &spec),
+                warnings,
             );
             // Nothing is written for an equal specification, because most deployments of a stack change few services.
             // It does continue a paused update.

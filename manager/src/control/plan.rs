@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::Status;
 
+use swarmlet_core::data_warnings;
 use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
 use swarmlet_core::model::{NodeId, NodeSpec, Timestamp, Version};
@@ -46,6 +47,9 @@ pub(super) async fn changes(
         if let Change::CreateService(spec) | Change::UpdateService { spec, .. } = &change {
             let stored = spec.tls().filter(|tls| !new_files.contains(&tls.secret));
             certificates::check_secrets(state, &spec.name, stored, control.raft.now())?;
+            // A real change gets these warnings with its verdict.
+            let unnamed = data_warnings::unnamed_volumes(spec, state.tasks());
+            warnings.extend(unnamed.iter().map(|warning| format!("{warning}\n")));
         }
         changes.push(change);
     }
@@ -97,6 +101,7 @@ pub(super) async fn one(
             let images = control.images(state, &mut request).await?;
             let (service, spec) = control.changed_service(state, &request, &images)?;
             warnings.extend(images.warnings);
+            warnings.extend(data_warnings::two_writers(&spec));
             Change::UpdateService {
                 id: service.id.clone(),
                 expected: expected(service, request.expected),

@@ -1,5 +1,6 @@
 //! Derives a service's specification from a request. Real changes and plans share these steps.
 
+use swarmlet_core::data_warnings;
 use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -40,6 +41,7 @@ impl ControlService {
         images.set(&mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
+        warnings.extend(data_warnings::two_writers(&spec));
         warnings.extend(ports::warnings(state, &spec));
         Ok((spec, warnings))
     }

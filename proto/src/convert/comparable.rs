@@ -35,6 +35,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[5, 400, 6]),
     // nodes.problems.impaired
     (2, &[3, 20, 9]),
+    // nodes.problems.silent
+    (2, &[3, 20, 110]),
+    // tasks.status.container.image_volumes
+    (2, &[5, 12, 5, 110]),
     // deployments and staged
     (2, &[900]),
     (2, &[901]),

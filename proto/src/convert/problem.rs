@@ -100,6 +100,7 @@ impl From<&Problem> for v1::Problem {
                 version: version.clone(),
                 feature: feature.clone(),
             }),
+            ProblemKind::Silent => Kind::Silent(v1::SilentProblem {}),
             ProblemKind::State => Kind::State(v1::StateProblem {}),
             ProblemKind::Impaired(impairment) => Kind::Impaired(impairment.into()),
         };
@@ -153,6 +154,7 @@ impl TryFrom<v1::Problem> for Problem {
                 version: outdated.version,
                 feature: outdated.feature,
             },
+            Kind::Silent(v1::SilentProblem {}) => ProblemKind::Silent,
             Kind::State(v1::StateProblem {}) => ProblemKind::State,
             Kind::Impaired(impairment) => ProblemKind::Impaired(impairment.into()),
         };

@@ -107,6 +107,7 @@ record!(ContainerStatus {
     ejected,
     listening,
     unbound,
+    image_volumes,
     probed;
     memory_kill = memory_kill_ms
 });

@@ -199,6 +199,7 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
         .prop_map(
             |(id, pid, exit_code, address, (ejected, listening, unbound), probed, memory_kill)| {
                 ContainerStatus {
+                    image_volumes: vec![id.clone(); unbound.len()],
                     id,
                     pid,
                     exit_code,

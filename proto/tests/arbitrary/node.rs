@@ -115,6 +115,7 @@ pub(super) fn problem() -> impl Strategy<Value = Problem> {
             }),
         (vec(place(), 0..3), any::<u16>())
             .prop_map(|(managers, port)| ProblemKind::CutOff { managers, port }),
+        Just(ProblemKind::Silent),
         any::<i64>().prop_map(|ahead_ms| ProblemKind::Clock { ahead_ms }),
         (user, text(), any::<u64>(), any::<u64>()).prop_map(
             |(user, path, free_bytes, total_bytes)| ProblemKind::Disk {

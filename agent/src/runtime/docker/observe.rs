@@ -6,7 +6,7 @@ use bollard::models::{
     ContainerInspectResponse, ContainerState as EngineState, ContainerStateStatusEnum,
     HealthStatusEnum, HostConfig, NetworkSettings,
 };
-use swarmlet_core::model::{PortMode, Protocol, TaskId, TaskPort};
+use swarmlet_core::model::{ContainerStatus, PortMode, Protocol, TaskId, TaskPort};
 
 use super::label;
 use crate::runtime::{Container, ContainerState, Health};
@@ -33,6 +33,11 @@ pub(super) fn container(
     let Some(task) = label(label::TASK).and_then(|task| TaskId::parse(task).ok()) else {
         return Ok(None);
     };
+    // The engine copies them from the image. The mounts of a task are not among them.
+    let declared = config.and_then(|config| config.volumes.clone());
+    let mut image_volumes = declared.unwrap_or_default();
+    image_volumes.sort();
+    image_volumes.truncate(ContainerStatus::MAX_IMAGE_VOLUMES);
     Ok(Some(Container {
         task,
         task_name: label(label::TASK_NAME).cloned().unwrap_or_default(),
@@ -47,6 +52,7 @@ pub(super) fn container(
             .unwrap_or_default(),
         host_address: found.host_config.as_ref().and_then(host_address),
         state: container_state(state)?,
+        image_volumes,
         failing: failing(state),
         last_memory_kill: 0,
     }))

@@ -181,6 +181,7 @@ impl ProcessRuntime {
             ports,
             state,
             failing: None,
+            image_volumes: Vec::new(),
             last_memory_kill,
         }))
     }

@@ -25,6 +25,7 @@ fn container(state: ContainerState, address: Option<&str>) -> Container {
         host_address: None,
         state,
         failing: None,
+        image_volumes: Vec::new(),
         last_memory_kill: 0,
     }
 }

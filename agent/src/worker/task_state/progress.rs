@@ -148,6 +148,7 @@ impl Entry {
             ejected,
             listening,
             unbound,
+            image_volumes: container.image_volumes.clone(),
             probed,
             memory_kill,
         });

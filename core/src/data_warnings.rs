@@ -1,0 +1,210 @@
+//! Warns about specifications that lose or damage data when a task is replaced.
+//!
+//! A registry does not say which volumes an image declares, so nodes report them with each container. The warning
+//! about them is therefore part of the verdict, and a plan has it only for an image that some task already runs.
+
+use std::collections::BTreeSet;
+
+use crate::model::{
+    Mount, NAMESPACE_LABEL, ServiceMode, ServiceSpec, Task, UpdateConfig, UpdateOrder, printable,
+};
+
+/// Warns if an update or a rollback runs two tasks on data that otherwise has one writer.
+#[must_use]
+pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
+    let data = spec.exclusive_data()?.describe();
+    let updates = overlap(spec, &spec.update, "update");
+    let (what, setting) = match updates {
+        Some(setting) => ("an update", setting),
+        None => ("a rollback", overlap(spec, &spec.rollback, "rollback")?),
+    };
+    Some(format!(
+        "during {what} of service {}, the old and the new task both write to {}, which destroys a database.\n\
+         Unless the program allows two writers, remove {setting}, or mount the data read-only.\n",
+        spec.name,
+        printable(&data)
+    ))
+}
+
+/// The setting that starts a new task before the old one has stopped, as the user has written it.
+fn overlap(spec: &ServiceSpec, config: &UpdateConfig, kind: &str) -> Option<String> {
+    let is_in_stack = spec.labels.contains_key(NAMESPACE_LABEL);
+    let tasks = spec.mode.replicas().map_or(1, |replicas| replicas as usize);
+    match config.bounds(spec.mode, tasks) {
+        Some(bounds) if bounds.max <= tasks as u64 => None,
+        Some(_) => Some(format!("the percentages of the {kind}")),
+        None if config.order() != UpdateOrder::StartFirst => None,
+        None if is_in_stack => Some(format!("`order: start-first` from `{kind}_config`")),
+        None => Some(format!("--{kind}-order start-first")),
+    }
+}
+
+/// Warns about each `VOLUME` of the image for which the specification has no mount. Those of `tasks` that run the same
+/// image say which there are.
+#[must_use]
+pub fn unnamed_volumes<'a>(
+    spec: &ServiceSpec,
+    tasks: impl Iterator<Item = &'a Task>,
+) -> Vec<String> {
+    let Some(container) = spec.task.container().filter(|_| !spec.mode.is_job()) else {
+        return Vec::new();
+    };
+    let has_image = |task: &&Task| {
+        let other = task.spec.container();
+        other.is_some_and(|other| other.image == container.image)
+    };
+    let reports = tasks.filter(has_image);
+    let reports = reports.filter_map(|task| task.status.container.as_ref());
+    let declared = reports.flat_map(|report| &report.image_volumes);
+    let mut paths: BTreeSet<&str> = declared.map(|path| path.trim_end_matches('/')).collect();
+    // A mount of a parent directory does not count: the engine puts an anonymous volume on top of it.
+    for Mount { target, .. } in &container.mounts {
+        paths.remove(target.trim_end_matches('/'));
+    }
+    let warning = |(index, path): (usize, &str)| {
+        let path = printable(path).to_string();
+        format!(
+            "service {}: its image declares VOLUME {path}, and each new task starts with an empty one. To keep the \
+             data, {}. Copy existing data first: the new volume starts empty, too",
+            spec.name,
+            addition(spec, &path, index)
+        )
+    };
+    paths.into_iter().enumerate().map(warning).collect()
+}
+
+/// What to add for the path at `index` among those without a mount.
+fn addition(spec: &ServiceSpec, path: &str, index: usize) -> String {
+    let stack = spec.labels.get(NAMESPACE_LABEL);
+    let short = stack.and_then(|stack| spec.name.strip_prefix(&format!("{stack}_")));
+    let mounts = spec.task.containers.iter().flat_map(|one| &one.mounts);
+    // The number keeps the name apart from those that earlier warnings have proposed.
+    let suffix = match mounts.count() + index {
+        0 => "data".to_owned(),
+        others => format!("data{}", others + 1),
+    };
+    let key = format!("{}-{suffix}", short.unwrap_or(&spec.name));
+    // Replicas with one volume would all run on one node, and write to the same files.
+    let slot = match spec.mode {
+        ServiceMode::Replicated { replicas } if replicas > 1 => "-{{.Task.Slot}}",
+        _ => "",
+    };
+    let name = format!("{}-{suffix}{slot}", spec.name);
+    if stack.is_none() {
+        return format!(
+            "run `swarmlet service update --mount-add type=volume,source={name},target={path} {}`",
+            spec.name
+        );
+    }
+    let definition = match slot {
+        "" => format!("{key}:"),
+        _ => format!("{key}: {{name: \"{name}\"}}"),
+    };
+    format!("add `- {key}:{path}` to its `volumes`, and `{definition}` to the top-level `volumes`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{ContainerStatus, MountKind};
+    use crate::testing::{World, spec, volume};
+
+    fn in_stack(spec: &mut ServiceSpec) {
+        "shop_db".clone_into(&mut spec.name);
+        let (label, stack) = (NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+        spec.labels.insert(label, stack);
+    }
+
+    fn start_first(mount: Mount, edit: impl FnOnce(&mut ServiceSpec)) -> Option<String> {
+        let mut spec = spec("db", 1);
+        spec.task.containers[0].mounts = vec![mount];
+        spec.update.order = Some(UpdateOrder::StartFirst);
+        edit(&mut spec);
+        two_writers(&spec)
+    }
+
+    #[test]
+    fn start_first_with_a_written_volume_is_named() {
+        assert_eq!(
+            start_first(volume("data"), |_| {}).unwrap(),
+            "during an update of service db, the old and the new task both write to volume data, which destroys a \
+             database.\nUnless the program allows two writers, remove --update-order start-first, or mount the data \
+             read-only.\n"
+        );
+        let says = |edit: fn(&mut ServiceSpec), expected: &str| {
+            let warning = start_first(volume("data"), edit).unwrap();
+            assert!(warning.contains(expected), "{warning}");
+        };
+        says(in_stack, "`order: start-first` from `update_config`");
+        says(|spec| spec.update.max_percent = Some(200), "percentages");
+        says(|spec| spec.mode = ServiceMode::Global {}, "volume data");
+        says(
+            |spec| spec.rollback.order = spec.update.order.take(),
+            "--rollback-order",
+        );
+    }
+
+    #[test]
+    fn data_without_a_single_writer_is_not() {
+        let two = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 2 };
+        assert_eq!(start_first(volume("uploads"), two), None);
+        assert!(start_first(volume("data-{{.Task.Slot}}"), two).is_some());
+        let stop_first = |spec: &mut ServiceSpec| spec.update.order = None;
+        assert_eq!(start_first(volume("data"), stop_first), None);
+        let read_only = Mount {
+            read_only: true,
+            ..volume("data")
+        };
+        let socket = Mount {
+            kind: MountKind::Bind,
+            ..volume("/var/run/docker.sock")
+        };
+        for mount in [read_only, socket, volume(""), volume("{{.Task.ID}}")] {
+            assert_eq!(start_first(mount, |_| {}), None);
+        }
+    }
+
+    /// The warnings for a service whose image declares `/data/db/`.
+    fn unnamed(edit: impl FnOnce(&mut ServiceSpec)) -> Vec<String> {
+        let mut spec = spec("db", 1);
+        let mut world = World::new(1);
+        world.create(1, spec.clone());
+        world.settle();
+        let mut task = world.members().remove(0);
+        task.status.container = Some(ContainerStatus {
+            image_volumes: vec!["/data/db/".to_owned()],
+            ..ContainerStatus::default()
+        });
+        edit(&mut spec);
+        unnamed_volumes(&spec, [&task, &task].into_iter())
+    }
+
+    #[test]
+    fn a_volume_of_the_image_comes_with_the_line_to_add() {
+        assert_eq!(
+            unnamed(in_stack),
+            [
+                "service shop_db: its image declares VOLUME /data/db, and each new task starts with an empty one. To keep \
+              the data, add `- db-data:/data/db` to its `volumes`, and `db-data:` to the top-level `volumes`. Copy \
+              existing data first: the new volume starts empty, too"
+            ]
+        );
+        let several = unnamed(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
+        let line = "--mount-add type=volume,source=db-data-{{.Task.Slot}},target=/data/db db`";
+        assert!(several[0].contains(line), "{several:?}");
+    }
+
+    #[test]
+    fn only_a_mount_at_the_same_path_names_it() {
+        let mounted = |target: &str| {
+            let mount = Mount {
+                target: target.to_owned(),
+                ..volume("data")
+            };
+            unnamed(|spec| spec.task.containers[0].mounts = vec![mount]).len()
+        };
+        assert_eq!(["/data/db", "/data/db/", "/data"].map(mounted), [0, 0, 1]);
+        let other = unnamed(|spec| spec.task.containers[0].image = "other".to_owned());
+        assert_eq!(other, [""; 0]);
+    }
+}

@@ -1,0 +1,130 @@
+//! Tells a host whose daemon has stopped from a host that is gone. Only the containers of the first one still run.
+//!
+//! A host answers if any ready node connects to one of its ports, or is refused: a refusal comes from its kernel. Nodes
+//! try these ports all the time, so the result is known while the node is still unknown, and costs no further wait.
+//!
+//! A host that was down without answering stays gone until its daemon reports. It has probably been restarted, and its
+//! tasks start only with the daemon.
+
+use super::{Failing, Heard, Observation, ProbedPort};
+use crate::liveness::LEFT;
+use crate::model::{Closed, Node, NodeState, ProblemKind, Task};
+use crate::state::State;
+
+/// The problem of a node that is not ready, if it has tasks and its host answers.
+pub(super) fn find(state: &State, heard: &Heard, node: &Node) -> Option<ProblemKind> {
+    let has_left = heard.ages.get(&node.id) == Some(&LEFT);
+    let was_gone = node.status.state == NodeState::Down && !node.host_answers();
+    if has_left || was_gone || !state.tasks_on(&node.id).any(Task::is_live) {
+        return None;
+    }
+    let is_ready = |other: &&Node| other.status.state == NodeState::Ready;
+    let ready = state.nodes().filter(is_ready);
+    let seen: Vec<_> = ready.map(|one| heard.observations.get(&one.id)).collect();
+    // A new leader has not heard all nodes yet, and one of these may be the only node that reaches the host.
+    let is_open = seen.is_empty() || seen.iter().any(Option::is_none);
+    let answers = seen.iter().flatten().any(|one| reaches(one, node));
+    (answers || (is_open && node.host_answers())).then_some(ProblemKind::Silent)
+}
+
+/// Observations list only failures, so a port that is tried and not listed has answered.
+fn reaches(observation: &Observation, node: &Node) -> bool {
+    let ports = [
+        (ProbedPort::Tasks, node.description.probe_port != 0),
+        (ProbedPort::Relay, node.description.relay_port != 0),
+        (ProbedPort::Cluster, node.manager.is_some()),
+    ];
+    ports.into_iter().any(|(port, is_tried)| {
+        let is_lost = |failing: &Failing| {
+            failing.node == node.id && failing.port == port && failing.found != Closed::Refused
+        };
+        is_tried && !observation.failing.iter().any(is_lost)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::command::Command;
+    use crate::diagnosis::judge;
+    use crate::testing::{World, node, node_id, spec};
+
+    /// Three nodes with a task each. The third one is unknown.
+    fn silent() -> World {
+        let mut world = World::new(3);
+        world.create(1, spec("ng", 3));
+        world.settle();
+        world.run_all();
+        let mut description = node(3).description;
+        description.probe_port = 29_999;
+        description.relay_port = 2374;
+        world.ok(Command::DescribeNode {
+            id: node_id(3),
+            description: Box::new(description),
+        });
+        world.node_is(3, NodeState::Unknown);
+        world
+    }
+
+    /// The first two nodes fail in this way at both ports of the third one.
+    fn heard(found: [Closed; 2]) -> Heard {
+        let observation = |found| {
+            let failing = [ProbedPort::Tasks, ProbedPort::Relay].map(|port| Failing {
+                node: node_id(3),
+                port,
+                found,
+                lasting: Duration::from_secs(3),
+            });
+            Observation {
+                failing: failing.into(),
+                ..Observation::default()
+            }
+        };
+        let nodes = [1, 2].map(node_id);
+        Heard {
+            ages: nodes.clone().map(|id| (id, Duration::ZERO)).into(),
+            observations: nodes.into_iter().zip(found.map(observation)).collect(),
+            ..Heard::default()
+        }
+    }
+
+    fn answers(world: &mut World, heard: &Heard) -> bool {
+        world.propose(judge(&world.state, heard, &[], world.now));
+        world.state.node(&node_id(3)).unwrap().host_answers()
+    }
+
+    #[test]
+    fn one_answer_shows_that_the_host_is_there() {
+        let check = |found| answers(&mut silent(), &heard(found));
+        assert!(check([Closed::Refused, Closed::Refused]));
+        assert!(check([Closed::Dropped, Closed::Refused]));
+        assert!(!check([Closed::Dropped, Closed::Unreachable]));
+        // A firewall drops the task ports, and the balancer's process still accepts.
+        let mut relayed = heard([Closed::Dropped; 2]);
+        let seen = relayed.observations.get_mut(&node_id(1)).unwrap();
+        seen.failing.pop();
+        assert!(answers(&mut silent(), &relayed));
+    }
+
+    #[test]
+    fn it_outlasts_a_leader_but_not_the_host() {
+        let mut world = silent();
+        let refused = heard([Closed::Refused; 2]);
+        assert!(answers(&mut world, &refused));
+        world.node_is(3, NodeState::Down);
+        assert!(answers(&mut world, &Heard::default()));
+        assert!(answers(&mut world, &refused));
+        assert!(!answers(&mut world, &heard([Closed::Dropped; 2])));
+        // The host has started again, without its containers.
+        assert!(!answers(&mut world, &refused));
+    }
+
+    #[test]
+    fn a_node_that_has_left_is_not_waited_for() {
+        let mut left = heard([Closed::Refused; 2]);
+        left.ages.insert(node_id(3), LEFT);
+        assert!(!answers(&mut silent(), &left));
+    }
+}

@@ -1,0 +1,191 @@
+use crate::command::Command;
+use crate::endpoints;
+use crate::model::{
+    Mount, NodeState, Problem, ProblemKind, ServiceMode, ServiceSpec, Task, TaskState,
+};
+use crate::testing::{World, ingress, node, node_id, service_id, spec, volume};
+
+fn export(name: &str, device: &str) -> Mount {
+    let mut mount = volume(name);
+    let options = &mut mount.options.volume.driver.options;
+    options.insert("device".to_owned(), device.to_owned());
+    mount
+}
+
+fn db(mounts: &[Mount]) -> ServiceSpec {
+    let mut db = spec("db", 1);
+    db.task.containers[0].mounts = mounts.to_vec();
+    db.ports = vec![ingress(5432, 5432)];
+    db
+}
+
+fn shared() -> ServiceSpec {
+    db(&[export("data", ":/db")])
+}
+
+/// The service's only task, which runs on the first node.
+fn running(spec: ServiceSpec) -> (World, Task) {
+    let mut world = World::new(1);
+    world.create(1, spec);
+    world.settle();
+    world.run_all();
+    let task = world.members().remove(0);
+    (world, task)
+}
+
+/// The same, after a second node has joined and the daemon of the first one has stopped.
+fn stopped(spec: ServiceSpec) -> (World, Task) {
+    let (mut world, task) = running(spec);
+    let node = Box::new(node(2));
+    world.ok(Command::AddNode { node });
+    world.node_is(1, NodeState::Down);
+    answers(&mut world, true);
+    (world, task)
+}
+
+fn answers(world: &mut World, answers: bool) {
+    let problem = Problem {
+        since: world.now,
+        kind: ProblemKind::Silent,
+    };
+    world.ok(Command::ReportProblems {
+        id: node_id(1),
+        problems: Vec::from_iter(answers.then_some(problem)),
+    });
+    world.settle();
+}
+
+/// The hosts of the endpoints in the table.
+fn served(world: &World) -> Vec<String> {
+    let table = endpoints::derive(&world.state);
+    let endpoints = table.listeners.iter().flat_map(|one| &one.endpoints);
+    endpoints.map(|one| one.address.ip().to_string()).collect()
+}
+
+/// Why the task without a node waits; `None` if all tasks have one.
+fn reason(world: &World) -> Option<String> {
+    let pending = world.members().into_iter().find(|one| one.node.is_none());
+    pending.map(|task| task.status.error.unwrap())
+}
+
+fn remove(world: &mut World) {
+    world.ok(Command::RemoveService { id: service_id(1) });
+    world.settle();
+}
+
+#[test]
+fn a_writer_keeps_serving_until_its_daemon_is_back() {
+    let (mut world, old) = stopped(shared());
+    assert_eq!(
+        reason(&world).unwrap(),
+        "task db.1 may still write to volume data on n1, which is down but still answers: start swarmlet there, or \
+         stop the container and run `swarmlet node rm --force n1`"
+    );
+    assert_eq!(served(&world), ["10.0.0.1"]);
+    world.node_is(1, NodeState::Ready);
+    answers(&mut world, false);
+    assert_eq!(world.members(), [old]);
+}
+
+#[test]
+fn a_writer_is_replaced_once_its_host_is_gone_or_removed() {
+    let ways: [fn(&mut World); 2] = [
+        |world| answers(world, false),
+        |world| world.ok(Command::RemoveNode { id: node_id(1) }),
+    ];
+    for way in ways {
+        let (mut world, _) = stopped(shared());
+        way(&mut world);
+        world.settle();
+        assert_eq!(served(&world), [""; 0]);
+        world.run_all();
+        assert_eq!(served(&world), ["10.0.0.2"]);
+    }
+}
+
+#[test]
+fn other_tasks_are_replaced_at_once_and_serve_until_then() {
+    let (mut world, _) = stopped(db(&[]));
+    assert_eq!(reason(&world), None);
+    assert_eq!(served(&world), ["10.0.0.1"]);
+    world.run_all();
+    assert_eq!(served(&world), ["10.0.0.2"]);
+}
+
+#[test]
+fn a_task_with_a_local_volume_keeps_serving() {
+    let (mut world, _) = stopped(db(&[volume("data")]));
+    assert_eq!(served(&world), ["10.0.0.1"]);
+    answers(&mut world, false);
+    assert_eq!(served(&world), [""; 0]);
+}
+
+#[test]
+fn the_only_task_of_a_global_service_keeps_serving() {
+    let (mut world, old) = running(ServiceSpec {
+        mode: ServiceMode::Global {},
+        ..db(&[])
+    });
+    world.node_is(1, NodeState::Down);
+    answers(&mut world, true);
+    assert_eq!(served(&world), ["10.0.0.1"]);
+    world.node_is(1, NodeState::Ready);
+    answers(&mut world, false);
+    assert_eq!(world.members(), [old]);
+}
+
+#[test]
+fn no_command_gets_around_the_wait() {
+    let commands: [fn(&mut World); 3] = [
+        |world| world.update(1, |spec| spec.task.force_update += 1),
+        |world| {
+            world.scale(1, 0);
+            world.settle();
+            world.scale(1, 1);
+        },
+        |world| {
+            remove(world);
+            world.create(2, shared());
+        },
+    ];
+    for command in commands {
+        let (mut world, old) = stopped(shared());
+        command(&mut world);
+        world.settle();
+        assert!(world.state.task(&old.id).unwrap().is_live());
+        let reason = reason(&world).unwrap();
+        assert!(reason.contains("node rm --force n1"), "{reason}");
+    }
+}
+
+#[test]
+fn a_new_service_waits_for_the_writer_of_a_removed_one() {
+    for name in ["data", "renamed"] {
+        let (mut world, old) = running(shared());
+        remove(&mut world);
+        world.create(2, db(&[export(name, ":/db")]));
+        world.settle();
+        let expected = format!(
+            "the earlier task db.1 on n1 still writes to volume {name}: waiting until it has stopped"
+        );
+        assert_eq!(reason(&world), Some(expected));
+        world.report(&old.id, TaskState::Shutdown);
+        world.settle();
+        assert_eq!(reason(&world), None);
+    }
+}
+
+#[test]
+fn other_data_and_services_that_continue_are_not_waited_for() {
+    let (mut world, _) = running(shared());
+    let mut second = shared();
+    "backup".clone_into(&mut second.name);
+    second.ports.clear();
+    world.create(2, second);
+    world.settle();
+    assert_eq!(reason(&world), None);
+    remove(&mut world);
+    world.create(3, db(&[export("other", ":/other")]));
+    world.settle();
+    assert_eq!(reason(&world), None);
+}
