@@ -1,7 +1,7 @@
 //! Decides in which order services stop if they are removed together: dependants first.
 //!
-//! Services that depend on each other stop at the same time. A task on a lost node is given up when its node is down,
-//! so no service waits for ever.
+//! Services that depend on each other stop at the same time. A task on a lost node is given up when its node is down.
+//! Only a single writer is awaited beyond that, while its host answers (`scheduler/writers.rs`).
 
 use crate::model::{Service, Task};
 use crate::state::State;

@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use swarmlet_compose::is_of;
-use swarmlet_core::model::{FileKind, Network, Service, StoredFile};
+use swarmlet_core::diagnosis;
+use swarmlet_core::model::{
+    FileKind, Network, NodeId, NodeState, ProblemKind, Service, StoredFile, Task,
+};
 use swarmlet_proto::v1;
 
 use super::{missing, services_of};
@@ -111,6 +114,7 @@ fn dependants_first(mut left: Vec<Service>) -> Vec<Service> {
 /// for draining and stopping end the wait.
 async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Result<()> {
     let mut tell_at = Some(Instant::now() + SILENCE);
+    let mut named = BTreeSet::new();
     loop {
         let mut tasks = repeat(async || client.tasks("", "").await).await?;
         // An earlier `stack rm` may have been interrupted while the tasks of other services were stopping.
@@ -131,8 +135,30 @@ async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Re
         if tell_at.take_if(|at| *at <= Instant::now()).is_some() {
             eprintln!("Waiting for the tasks of stack {stack} to stop");
         }
+        if tell_at.is_none() {
+            name_silent_hosts(&tasks, &mut named, client).await?;
+        }
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// Names each host once that is down and still answers. The managers wait for its single writers without a limit.
+async fn name_silent_hosts(
+    tasks: &[Task],
+    named: &mut BTreeSet<NodeId>,
+    client: &Client,
+) -> Result<()> {
+    for (node, _) in repeat(async || client.nodes().await).await? {
+        let has_task = tasks
+            .iter()
+            .any(|task| task.node.as_ref() == Some(&node.id));
+        let is_awaited = node.status.state == NodeState::Down && node.host_answers();
+        if has_task && is_awaited && named.insert(node.id.clone()) {
+            let (kind, at) = (ProblemKind::Silent, diagnosis::place(&node));
+            eprintln!("warning: {}; {}", kind.what(&at), kind.remedy(&at));
+        }
+    }
+    Ok(())
 }
 
 /// The current secrets and configs of a stack. The managers remove replaced ones.
