@@ -21,7 +21,7 @@ stages = +@times=; for stage in $(1); do \
 .PHONY: help build deb release top-picture demo check check-format check-scripts check-clippy advisories fuzz mutants \
 	test test-long test-fast test-loopback test-smoke test-hosts test-prepare test-prerequisites test-build test-runner \
 	test-units test-scenarios test-raft test-daemons test-crates test-promises test-other-hosts test-kernel test-docker \
-	test-programs cargo-deny \
+	test-programs test-s3 cargo-deny \
 	faults-doc generate record-interfaces static deny \
 	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-binaries
 
@@ -117,8 +117,8 @@ test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests
 SCENARIO_TESTS = $(call test_names,compose core proto)
 # Tests of routes, rules and BPF programs. They need root, and programs that install-prerequisites installs.
 NAMESPACE_TESTS = steering kernel containers
-# The tests in docker need an engine, which test-docker starts for them.
-CRATE_TESTS = $(filter-out docker $(NAMESPACE_TESTS) $(SCENARIO_TESTS),\
+# The tests in docker need an engine, which test-docker starts for them. Those in s3_servers need their servers.
+CRATE_TESTS = $(filter-out docker s3_servers $(NAMESPACE_TESTS) $(SCENARIO_TESTS),\
 	$(call test_names,$(filter-out integration-tests,$(patsubst %/tests,%,$(wildcard */tests)))))
 HOST_TESTS = $(filter-out machines,$(call test_names,integration-tests))
 
@@ -146,7 +146,7 @@ test: ## Fast and loopback tests, and one test on hosts for each promise of the 
 	$(call stages,test-prepare static test-fast test-loopback test-promises)
 
 test-long: ## All tests that `make test` leaves out, except those on virtual machines (as root).
-	$(call stages,test-prepare test-programs test-kernel test-docker test-other-hosts)
+	$(call stages,test-prepare test-programs test-s3 test-kernel test-docker test-other-hosts)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
 	$(call stages,test-prepare test-promises test-kernel test-docker test-other-hosts)
@@ -203,6 +203,9 @@ test-other-hosts:
 # Unit tests of the benchmarks and of other programs. They would make the build of `make test` longer.
 test-programs:
 	$(RUN) --bins
+
+test-s3:
+	$(RUN) --test s3_servers
 
 test-kernel:
 	$(RUN) $(NAMESPACE_TESTS:%=--test %)

@@ -177,6 +177,8 @@ pub fn newest<'a>(
 
 /// The sets to remove after the leader of `cluster` has completed the set of `good`: its earlier sets, except for the
 /// newest complete ones. `keep` counts the good one. Nothing is removed unless `sets` shows that one as complete.
+///
+/// The last backup of each volume stays, too. Otherwise a removed service would lose its backups after a few days.
 #[must_use]
 pub fn expired<'a>(
     sets: &'a [BackupSet],
@@ -192,13 +194,15 @@ pub fn expired<'a>(
     if !own().any(|set| set.time == good && set.is_complete()) {
         return Vec::new();
     }
-    let mut room = keep.saturating_sub(1);
-    let mut expired = Vec::new();
-    for set in own().rev().filter(|set| set.time < good) {
-        match set.is_complete() && room > 0 {
-            true => room -= 1,
-            false => expired.push(set),
+    let (mut room, mut kept, mut expired) = (keep, BTreeSet::<&Item>::new(), Vec::new());
+    for set in own().rev().filter(|set| set.time <= good) {
+        if set.is_complete() && room > 0 {
+            room -= 1;
+        } else if set.items.keys().all(|item| kept.contains(&item)) {
+            expired.push(set);
+            continue;
         }
+        kept.extend(set.items.keys());
     }
     expired.reverse();
     expired
@@ -233,3 +237,6 @@ fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
     };
     Some((parts.next()?, parse_time(time)?, item))
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,6 +8,8 @@ use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::bucket::Bucket;
+
 /// The number of the account.
 pub const ACCOUNT: &str = "123456789012";
 
@@ -21,6 +23,8 @@ pub(crate) const LIFECYCLE: &str = "autoscaling/target-lifecycle-state";
 pub struct Account {
     /// By their ids.
     pub instances: BTreeMap<String, Instance>,
+    /// The buckets of S3, by their names.
+    pub buckets: BTreeMap<String, Bucket>,
     /// The parameters of SSM.
     pub parameters: BTreeMap<String, String>,
     /// So many reads of a parameter find none, as if all came before its creation.
@@ -128,6 +132,11 @@ impl Account {
     /// Panics if there is none.
     pub fn instance(&mut self, id: &str) -> &mut Instance {
         self.instances.get_mut(id).unwrap()
+    }
+
+    /// The bucket with this name. It is created if there is none.
+    pub fn bucket(&mut self, name: &str) -> &mut Bucket {
+        self.buckets.entry(name.to_owned()).or_default()
     }
 
     /// Begins a termination by the group: it deregisters the instance, and then waits for the hook.

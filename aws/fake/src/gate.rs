@@ -37,14 +37,9 @@ pub(crate) async fn call(
             ),
         ),
     };
-    let date = account
-        .now()
-        .format(&Rfc2822)
-        .unwrap()
-        .replace("+0000", "GMT");
     (
         StatusCode::from_u16(status).unwrap(),
-        [(header::DATE, date)],
+        [(header::DATE, date(&account))],
         body,
     )
 }
@@ -56,11 +51,9 @@ fn answer(
 ) -> Result<String, (u16, &'static str)> {
     account.failures.pop().map_or(Ok(()), Err)?;
     let [key, _, region, service, _] =
-        signer(headers, body).ok_or((403, "SignatureDoesNotMatch"))?;
-    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
-    let signed_at =
-        PrimitiveDateTime::parse(headers["x-amz-date"].to_str().unwrap(), format).unwrap();
-    if (signed_at.assume_utc() - account.now()).abs() > TOLERANCE {
+        signer_of(headers, ["POST", "/", ""], &hash(body.as_bytes()))
+            .ok_or((403, "SignatureDoesNotMatch"))?;
+    if !is_timely(account, headers) {
         return Err((400, "RequestExpired"));
     }
     let form: Value = form_urlencoded::parse(body.as_bytes()).collect();
@@ -84,20 +77,39 @@ fn answer(
         .map_err(|code| (400, code))
 }
 
-/// The parts of the credential, if the signature is right.
-fn signer<'a>(headers: &'a HeaderMap, body: &str) -> Option<[&'a str; 5]> {
+/// The value of the header `Date`.
+pub(crate) fn date(account: &Account) -> String {
+    let date = account.now().format(&Rfc2822).unwrap();
+    date.replace("+0000", "GMT")
+}
+
+pub(crate) fn is_timely(account: &Account, headers: &HeaderMap) -> bool {
+    let format = format_description!("[year][month][day]T[hour][minute][second]Z");
+    let signed_at =
+        PrimitiveDateTime::parse(headers["x-amz-date"].to_str().unwrap(), format).unwrap();
+    (signed_at.assume_utc() - account.now()).abs() <= TOLERANCE
+}
+
+pub(crate) fn hash(bytes: &[u8]) -> String {
+    hex(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The parts of the credential, if the signature is right. The secret of each key is `secret/KEY`.
+pub(crate) fn signer_of<'a>(
+    headers: &'a HeaderMap,
+    [method, path, query]: [&str; 3],
+    payload: &str,
+) -> Option<[&'a str; 5]> {
     let header = |name: &str| headers.get(name)?.to_str().ok();
     let field = |name| {
         header("authorization")?
             .split([' ', ','])
             .find_map(|part| part.strip_prefix(name))
     };
-    let hex = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
-    };
-    let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
     let parts: [&str; 5] = Vec::from_iter(field("Credential=")?.split('/'))
         .try_into()
         .ok()?;
@@ -106,12 +118,12 @@ fn signer<'a>(headers: &'a HeaderMap, body: &str) -> Option<[&'a str; 5]> {
         .split(';')
         .map(|name| Some(format!("{name}:{}\n", header(name)?)))
         .collect();
-    let request = ["POST", "/", "", &lines?, names, &hash(body)].join("\n");
+    let request = [method, path, query, &lines?, names, payload].join("\n");
     let text = [
         "AWS4-HMAC-SHA256",
         header("x-amz-date")?,
         &parts[1..].join("/"),
-        &hash(&request),
+        &hash(request.as_bytes()),
     ]
     .join("\n");
     let sign = |key: Vec<u8>, data: &str| {
@@ -123,6 +135,8 @@ fn signer<'a>(headers: &'a HeaderMap, body: &str) -> Option<[&'a str; 5]> {
         .iter()
         .copied()
         .fold(format!("AWS4secret/{}", parts[0]).into(), sign);
-    let has_token = header("x-amz-security-token")? == format!("token+{}=", parts[0]);
+    // Permanent keys have no token.
+    let has_token = parts[0].starts_with("AKIA")
+        || header("x-amz-security-token")? == format!("token+{}=", parts[0]);
     (has_token && field("Signature=")? == hex(&sign(key, &text))).then_some(parts)
 }

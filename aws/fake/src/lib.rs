@@ -9,17 +9,21 @@
 
 mod account;
 mod api;
+mod bucket;
 mod gate;
 mod metadata;
+mod s3;
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::Router;
+use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post, put};
 use tokio::sync::oneshot;
 
 pub use account::{ACCOUNT, Account, Instance, Invocation, REGION, Target};
+pub use bucket::{Bucket, Fault};
 
 type Shared = Arc<Mutex<Account>>;
 
@@ -43,6 +47,8 @@ impl FakeAws {
             .route("/ci", get(metadata::ci_credentials))
             .route("/{instance}/latest/api/token", put(metadata::token))
             .route("/{instance}/latest/meta-data/{*path}", get(metadata::read))
+            .fallback(s3::call)
+            .layer(DefaultBodyLimit::disable())
             .with_state(account.clone());
         let (end, ended) = oneshot::channel();
         listener.set_nonblocking(true).unwrap();
@@ -67,7 +73,7 @@ impl FakeAws {
     }
 
     /// The endpoint of all APIs. `URL/INSTANCE` is the metadata service of an instance, and `URL/ci` has the credentials
-    /// of a CI job.
+    /// of a CI job. S3 also accepts the permanent key `AKIA` with the secret `secret/AKIA`.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url

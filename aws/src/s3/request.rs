@@ -25,6 +25,9 @@ const SLOWEST_BYTES_PER_S: usize = 64 << 10;
 /// whole transfer.
 const PAUSES_MS: [u64; 5] = [250, 500, 1000, 4000, 8000];
 
+/// The same for a user who waits for the answer.
+const SHORT_PAUSES_MS: [u64; 3] = [100, 200, 400];
+
 /// A page of 1,000 encoded keys of the greatest length fits.
 const LIST_BYTES: usize = 4 << 20;
 
@@ -45,6 +48,7 @@ pub(crate) struct Bucket {
     client: Arc<Client>,
     name: String,
     region: Arc<Mutex<Option<String>>>,
+    pauses_ms: &'static [u64],
 }
 
 /// A request that is not signed yet.
@@ -131,7 +135,13 @@ impl Bucket {
             client,
             name: name.to_owned(),
             region: Arc::default(),
+            pauses_ms: &PAUSES_MS,
         }
+    }
+
+    pub(crate) fn impatient(mut self) -> Self {
+        self.pauses_ms = &SHORT_PAUSES_MS;
+        self
     }
 
     /// Returns only answers that report a success.
@@ -140,7 +150,7 @@ impl Bucket {
         let body = call.body.clone();
         let payload = tokio::task::spawn_blocking(move || sha256(&body)).await;
         let payload = payload.map_err(|error| AwsError::Request(error.to_string()))?;
-        for longest_ms in PAUSES_MS {
+        for longest_ms in self.pauses_ms {
             let region = self.region().await?;
             match self.attempt(call, &region, &payload).await {
                 // The answer has corrected the region or the clock.

@@ -14,6 +14,8 @@
 
 mod error;
 mod files;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 use std::collections::BTreeMap;
@@ -41,6 +43,7 @@ pub struct Store {
     /// `None` without credentials.
     client: Option<Arc<Client>>,
     buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
+    is_impatient: bool,
 }
 
 impl Store {
@@ -70,7 +73,15 @@ impl Store {
         Self {
             client: client.map(Arc::new),
             buckets: Arc::default(),
+            is_impatient: false,
         }
+    }
+
+    /// Repeats a failed request for less than a second, for a user who waits for the answer.
+    #[must_use]
+    pub fn impatient(mut self) -> Self {
+        self.is_impatient = true;
+        self
     }
 
     /// Begins to write one file or object. Missing directories are created. A bucket is first contacted after 8 MiB, so
@@ -221,7 +232,11 @@ impl Store {
         let client = self.client.clone().ok_or(AwsError::NoCredentials)?;
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let bucket = buckets.entry(name.to_owned());
-        Ok(bucket.or_insert_with(|| Bucket::new(client, name)).clone())
+        let bucket = bucket.or_insert_with(|| Bucket::new(client, name)).clone();
+        Ok(match self.is_impatient {
+            true => bucket.impatient(),
+            false => bucket,
+        })
     }
 }
 
