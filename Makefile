@@ -180,7 +180,7 @@ test-runner:
 	integration-tests/test-run-tests
 
 test-units:
-	$(RUN) --lib --bin swarmlet -- --skip raft::
+	$(RUN) --lib --bin swarmlet -- --skip raft:: --skip as_root_
 
 test-scenarios:
 	$(RUN) $(SCENARIO_TESTS:%=--test %)
@@ -209,7 +209,7 @@ test-s3:
 
 test-kernel:
 	$(RUN) $(NAMESPACE_TESTS:%=--test %)
-	$(RUN) $(CRATE_TESTS:%=--test %) -- as_root_
+	$(RUN) --lib $(CRATE_TESTS:%=--test %) -- as_root_
 
 test-docker:
 	$(TEST) --no-run --test docker

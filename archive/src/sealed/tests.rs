@@ -1,1 +1,163 @@
 //! Backups are written, damaged and read again.
+
+use std::io::{Read, Write};
+use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn header() -> Header {
+    Header {
+        kind: Kind::Volume,
+        cluster: "c1".to_owned(),
+        name: "shop_data".to_owned(),
+        time: UNIX_EPOCH + Duration::new(1_800_000_000, 7),
+        labels: [("node".to_owned(), "host2".to_owned())].into(),
+    }
+}
+
+/// Bytes that do not compress.
+fn noise(length: usize) -> Vec<u8> {
+    let mut state = 0x2545_f491_4f6c_dd1d_u64;
+    Vec::from_iter((0..length).map(|_| {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        (state >> 32) as u8
+    }))
+}
+
+fn seal(key: &Key, content: &[u8]) -> Vec<u8> {
+    let mut writer = Writer::new(Vec::new(), key, &header()).unwrap();
+    writer.write_all(content).unwrap();
+    let (backup, summary) = writer.finish().unwrap();
+    assert_eq!(summary.bytes, backup.len() as u64);
+    backup
+}
+
+fn open(key: &Key, backup: impl Read) -> Result<Vec<u8>, Error> {
+    let mut reader = Reader::open(backup, key)?;
+    assert_eq!(reader.header(), &header());
+    let mut content = Vec::new();
+    if let Err(error) = reader.read_to_end(&mut content) {
+        assert!(reader.finish().is_err(), "an error is final");
+        return Err(error.into());
+    }
+    Ok(content)
+}
+
+fn refusal(key: &Key, backup: &[u8]) -> String {
+    format!(
+        "{:?}",
+        open(key, backup).map(|content| content.len()).unwrap_err()
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn content_returns_and_any_damage_is_named(length in 0..200_000_usize, place in 0.0..1.0_f64, bit in 0..8) {
+        let (key, content) = (Key::generate(), noise(length));
+        let mut backup = seal(&key, &content);
+        prop_assert!(open(&key, &backup[..]).unwrap() == content);
+        // After age's header, where a change can also look like another key.
+        let place = 600 + ((backup.len() - 600) as f64 * place) as usize;
+        let reason = refusal(&key, &backup[..place]);
+        // One length in 1024 has the remainder of a complete backup.
+        let is_ambiguous = (backup.len() - place) % 16 == 0;
+        prop_assert!(reason == "Truncated" || is_ambiguous && reason == "Altered", "{}", reason);
+        backup[place] ^= 1 << bit;
+        prop_assert_eq!(refusal(&key, &backup), "Altered");
+    }
+}
+
+#[test]
+fn a_cut_in_the_header_or_between_chunks_is_a_truncation() {
+    let key = Key::generate();
+    let backup = seal(&key, &noise(150_000));
+    let mac = backup
+        .windows(5)
+        .position(|bytes| bytes == b"\n--- ")
+        .unwrap();
+    let payload = mac + 5 + 43 + 1 + 16;
+    for length in [
+        0,
+        5,
+        30,
+        mac,
+        payload - 1,
+        payload,
+        payload + 65_552,
+        backup.len() - 1,
+    ] {
+        assert_eq!(refusal(&key, &backup[..length]), "Truncated", "{length}");
+    }
+    let mut unfinished = Vec::new();
+    let mut writer = Writer::new(&mut unfinished, &key, &header()).unwrap();
+    writer.write_all(&noise(500_000)).unwrap();
+    drop(writer);
+    assert_eq!(refusal(&key, &unfinished), "Truncated");
+}
+
+#[test]
+fn other_keys_files_and_versions_have_their_reasons() {
+    let key = Key::generate();
+    let backup = seal(&key, b"data");
+    assert_eq!(refusal(&Key::generate(), &backup), "WrongKey");
+    assert_eq!(
+        refusal(&key, b"PGDMP and much more than the start of age"),
+        "NotABackup"
+    );
+    let foreign = age::encrypt(&key.0.to_public(), b"a letter of some length").unwrap();
+    assert_eq!(refusal(&key, &foreign), "NotABackup");
+    let newer = Writer::with_format(Vec::new(), &key, FORMAT + 1, b"no JSON").unwrap();
+    assert_eq!(refusal(&key, &newer.finish().unwrap().0), "Newer(2)");
+    assert!(open(&key, &[backup.as_slice(), b"x"].concat()[..]).is_err());
+}
+
+#[test]
+fn a_failure_of_the_input_is_not_blamed_on_the_backup() {
+    struct Broken;
+    impl Read for Broken {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::Error::other("connection reset"))
+        }
+    }
+    let key = Key::generate();
+    let backup = seal(&key, &noise(150_000));
+    for length in [0, 50, 100_000] {
+        let error = open(&key, backup[..length].chain(Broken)).unwrap_err();
+        assert_eq!(error.to_string(), "connection reset");
+    }
+}
+
+#[test]
+fn plain_age_and_zstd_yield_the_content() {
+    let key = Key::generate();
+    let mut writer = Writer::new(Vec::new(), &key, &header()).unwrap();
+    writer.write_all(&[b'x'; 1_000_000]).unwrap();
+    let (backup, summary) = writer.finish().unwrap();
+    assert!(backup.len() < 2000, "{}", backup.len());
+    let plain = age::decrypt(&key.0, &backup).unwrap();
+    assert!(zstd::decode_all(&plain[..]).unwrap() == [b'x'; 1_000_000]);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &backup).unwrap();
+    let printed = Command::new("sha256sum").arg(file.path()).output().unwrap();
+    assert_eq!(summary.sha256.as_bytes(), &printed.stdout[..64]);
+}
+
+#[test]
+fn a_key_is_text_and_never_printed() {
+    let key = Key::generate();
+    let text = key.to_text();
+    let file = format!("# public key: {}\n{}\r\n", key.public(), *text);
+    assert_eq!(file.parse::<Key>().unwrap().public(), key.public());
+    assert_eq!(format!("{key:?}"), format!("Key({})", key.public()));
+    for wrong in ["", &text[..70], &key.public(), &file.repeat(2)] {
+        assert_eq!(wrong.parse::<Key>().unwrap_err(), InvalidKey);
+    }
+}

@@ -26,8 +26,32 @@
 //!
 //! After an error of [`unpack`], the directory is incomplete. Unpack into a new directory, and use it only on success.
 
-use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+mod attributes;
+mod decode;
+mod encode;
+mod entry;
+mod holes;
+mod listing;
+mod pack;
+mod target;
+#[cfg(test)]
+mod tests;
+mod unpack;
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+pub use listing::Listing;
+pub use pack::pack;
+pub use unpack::unpack;
+
+/// Each level of a tree needs a descriptor and some stack. A path of 4096 bytes with usual names has fewer levels.
+const MAX_DEPTH: usize = 512;
+
+/// Large enough that system calls cost little, and small enough for the processor's cache.
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// Whether a process may write to the directory while it is packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,27 +114,18 @@ pub enum Error {
     Stream(io::Error),
 }
 
-// INTERFACE
-
-/// The files that a pass has seen. It stays in the memory of the sender, and needs about 100 bytes for each file.
-#[derive(Debug)]
-pub struct Listing {}
-
-/// Writes `directory` to `output`, which needs no buffer, and flushes it. With `since`, the stream has only the changes
-/// and deletions after that pass, and must be unpacked over the result of that pass.
-pub fn pack(
-    directory: &Path,
-    source: Source,
-    since: Option<&Listing>,
-    output: impl Write,
-) -> Result<Packed, Error> {
-    let _ = (directory, source, since, output);
-    Err(Error::Stream(io::ErrorKind::Unsupported.into()))
+/// Makes an [`Error::File`] of the error of a system call.
+fn failed<'a, E: Into<io::Error>>(
+    action: &'static str,
+    path: &'a [u8],
+) -> impl Fn(E) -> Error + 'a {
+    move |cause| Error::File {
+        action,
+        path: shown(path),
+        cause: cause.into(),
+    }
 }
 
-/// Applies a stream of [`pack`] or of GNU tar to `directory`, which must exist. Reads `input` to its end, so a sealed
-/// backup has been verified on success, and each pass needs a separate stream. The files are then on the disk.
-pub fn unpack(input: impl Read, directory: &Path) -> Result<Totals, Error> {
-    let _ = (input, directory);
-    Err(Error::Stream(io::ErrorKind::Unsupported.into()))
+fn shown(path: &[u8]) -> PathBuf {
+    OsStr::from_bytes(if path.is_empty() { b"." } else { path }).into()
 }

@@ -1,0 +1,196 @@
+//! Applies the entries of a stream to a directory.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use rustix::fs::{self, AtFlags, Mode, OFlags};
+use rustix::io::Errno;
+
+use super::attributes::{self, Handle};
+use super::entry::{BLOCK, Entry, Kind, Properties, padding, stored};
+use super::target::{Inside, Target, open_directory, remove, replace, unreachable_parent};
+use super::{BUFFER_BYTES, Error, Totals, decode, failed, shown};
+
+/// The mode of a file until it is complete.
+const PRIVATE: Mode = Mode::RUSR.union(Mode::WUSR);
+
+type Input<'a> = BufReader<&'a mut dyn Read>;
+
+/// Applies a stream of [`pack`](super::pack) or of GNU tar to `directory`, which must exist. Reads `input` to its end,
+/// so a sealed backup has been verified on success, and each pass needs a separate stream. The files are then on the disk.
+pub fn unpack(mut input: impl Read, directory: &Path) -> Result<Totals, Error> {
+    unpack_from(&mut input, directory)
+}
+
+/// Not generic, so that it is compiled once, with this crate's optimisation.
+fn unpack_from(input: &mut dyn Read, directory: &Path) -> Result<Totals, Error> {
+    let name = directory.as_os_str().as_bytes();
+    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let top = fs::open(directory, flags, Mode::empty()).map_err(failed("open", name))?;
+    let mut unpacker = Unpacker {
+        input: BufReader::with_capacity(BUFFER_BYTES, input),
+        target: Target::new(top),
+        directories: BTreeMap::new(),
+        totals: Totals::default(),
+    };
+    while let Some(entry) = decode::entry(&mut unpacker.input)? {
+        unpacker.apply(entry)?;
+    }
+    unpacker.finish_directories()?;
+    // One call for all files: an `fsync` for each would take longer than the copy.
+    fs::syncfs(&unpacker.target.top).map_err(failed("flush", name))?;
+    Ok(unpacker.totals)
+}
+
+struct Unpacker<'a> {
+    input: Input<'a>,
+    target: Target,
+    /// These are set at the end: a new file changes the time of its directory, and inherits its default ACL.
+    directories: BTreeMap<Inside, Properties>,
+    totals: Totals,
+}
+
+impl Unpacker<'_> {
+    fn apply(&mut self, entry: Entry) -> Result<(), Error> {
+        let Entry {
+            path,
+            kind,
+            properties,
+        } = entry;
+        let inside = Inside::new(&path)?;
+        let (path, (_, name)) = (inside.bytes(), inside.split());
+        match kind {
+            Kind::Directory => {}
+            _ if name.is_empty() => {
+                return Err(Error::Invalid(
+                    "an entry would replace the top directory".to_owned(),
+                ));
+            }
+            Kind::Deleted => self.totals.deleted += 1,
+            _ => self.totals.files += 1,
+        }
+        let parent = self.target.parent(&inside)?;
+        let not_created = failed::<Errno>("create", path);
+        match kind {
+            Kind::Directory => {
+                prepare_directory(parent, name).map_err(not_created)?;
+                self.directories.insert(inside.clone(), properties);
+                Ok(())
+            }
+            Kind::File { size, extents } => {
+                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+                let file = replace(parent, name, || fs::openat(parent, name, flags, PRIVATE));
+                let file = File::from(file.map_err(not_created)?);
+                write_data(&mut self.input, &file, size, &extents, path)?;
+                self.totals.bytes += stored(&extents);
+                Handle::Open(file.as_fd()).set(&properties, path)
+            }
+            Kind::Symlink(target) => {
+                let link = create_unopened(parent, name, || fs::symlinkat(&target, parent, name));
+                Handle::Symlink(link.map_err(not_created)?.as_fd()).set(&properties, path)
+            }
+            Kind::Special(kind, major, minor) => {
+                let device = fs::makedev(major, minor);
+                let node = create_unopened(parent, name, || {
+                    fs::mknodat(parent, name, kind, PRIVATE, device)
+                });
+                Handle::Special(node.map_err(not_created)?.as_fd()).set(&properties, path)
+            }
+            Kind::HardLink(first) => self.link(&Inside::new(&first)?, &inside),
+            Kind::Deleted => remove(parent, name).map_err(failed("remove", path)),
+        }
+    }
+
+    fn link(&mut self, first: &Inside, path: &Inside) -> Result<(), Error> {
+        // GNU tar writes this for a file that is named twice in its arguments.
+        if first == path {
+            return Ok(());
+        }
+        let ((first_parent, first_name), (_, name)) = (first.split(), path.split());
+        if first_name.is_empty() {
+            let path = shown(path.bytes());
+            return Err(Error::Invalid(format!(
+                "{path:?} is a hard link to a directory"
+            )));
+        }
+        let from = self.target.directory(first_parent);
+        let from = from.map_err(|error| unreachable_parent(first, error))?;
+        let parent = self.target.parent(path)?;
+        // Without a flag, `linkat` does not follow a symbolic link.
+        let link = || fs::linkat(&from, first_name, parent, name, AtFlags::empty());
+        replace(parent, name, link).map_err(failed("create the hard link", path.bytes()))
+    }
+
+    /// Children come before their parents, whose mode may forbid access.
+    fn finish_directories(&self) -> Result<(), Error> {
+        for (path, properties) in self.directories.iter().rev() {
+            let path = path.bytes();
+            match self.target.directory(path) {
+                Ok(directory) => Handle::Open(directory.as_fd()).set(properties, path)?,
+                // A later entry has replaced it.
+                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+                Err(error) => return Err(failed("open", path)(error)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Leaves a writable directory without attributes. An existing one keeps its files.
+fn prepare_directory(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Errno> {
+    let name = if name.is_empty() { b"." } else { name };
+    let directory = match open_directory(parent, name) {
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {
+            replace(parent, name, || fs::mkdirat(parent, name, Mode::RWXU))?;
+            open_directory(parent, name)?
+        }
+        directory => directory?,
+    };
+    fs::fchmod(&directory, Mode::RWXU)?;
+    attributes::clear(directory.as_fd())
+}
+
+/// Returns a descriptor with `O_PATH`, which neither follows a link nor opens a device.
+fn create_unopened(
+    parent: BorrowedFd<'_>,
+    name: &[u8],
+    create: impl Fn() -> Result<(), Errno>,
+) -> Result<OwnedFd, Errno> {
+    replace(parent, name, create)?;
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    fs::openat(parent, name, flags, Mode::empty())
+}
+
+fn write_data(
+    input: &mut Input<'_>,
+    file: &File,
+    size: u64,
+    extents: &[Range<u64>],
+    path: &[u8],
+) -> Result<(), Error> {
+    for mut extent in extents.iter().cloned() {
+        while !extent.is_empty() {
+            let data = match input.fill_buf() {
+                Ok([]) => return Err(Error::Truncated),
+                Ok(data) => data,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(Error::Stream(error)),
+            };
+            let length = (extent.end - extent.start).min(data.len() as u64) as usize;
+            file.write_all_at(&data[..length], extent.start)
+                .map_err(failed("write", path))?;
+            input.consume(length);
+            extent.start += length as u64;
+        }
+    }
+    if extents.last().map_or(0, |last| last.end) < size {
+        file.set_len(size).map_err(failed("write", path))?;
+    }
+    decode::fill(input, &mut [0; BLOCK][..padding(stored(extents))])
+}
