@@ -78,6 +78,8 @@ pub struct RoutedEndpoint {
     pub address: SocketAddr,
     /// The task's port on its node, which other nodes connect to.
     pub task_port: u16,
+    /// Whether nothing listens on the task port, so that other nodes connect through the relays.
+    pub is_private: bool,
     /// Share of the connections, relative to the other endpoints.
     pub weight: u32,
     /// Whether the task runs on this node.
@@ -133,6 +135,7 @@ pub(crate) fn route(
                         node: Some(&endpoint.node).filter(|other| *other != node).cloned(),
                         address: address(endpoint, node, local, own)?,
                         task_port: endpoint.address.port(),
+                        is_private: endpoint.is_private,
                         weight: endpoint.weight,
                         local: endpoint.node == *node,
                         proxy_protocol: endpoint.proxy_protocol,

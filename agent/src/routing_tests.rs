@@ -16,6 +16,7 @@ fn endpoint(task: u128, node: u128, state: EndpointState) -> Endpoint {
         node: NodeId::from_random(node),
         address: format!("10.0.0.{node}:20000").parse().unwrap(),
         local: Some("172.17.0.2:80".parse().unwrap()),
+        is_private: false,
         weight: 1,
         proxy_protocol: None,
         state,

@@ -14,6 +14,7 @@ fn table() -> Table {
         node: NodeId::from_random(1),
         address: "10.0.0.1:20000".parse().unwrap(),
         local: Some("172.17.0.2:80".parse().unwrap()),
+        is_private: false,
         weight: 1,
         proxy_protocol: None,
         state: EndpointState::Draining,

@@ -178,6 +178,7 @@ pub fn continue_service(state: &State, service: &Service, spec: &mut ServiceSpec
     {
         spec.task.force_update += 1;
     }
+    crate::private_ports::replace_tasks(state, service, spec);
 }
 
 /// Chooses the number of forced updates so that no task is replaced for that number alone. Returns whether the

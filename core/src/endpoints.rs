@@ -95,6 +95,8 @@ pub struct Endpoint {
     /// The container's own address and port, if it has them. Its own node uses this address, because the engine's
     /// port proxy accepts connections even if nothing listens behind it.
     pub local: Option<SocketAddr>,
+    /// Whether nothing listens at `address`: other nodes reach a [private port](crate::private_ports) through the relays.
+    pub is_private: bool,
     /// Its share of connections, relative to the other endpoints.
     pub weight: u32,
     /// The version of the PROXY protocol header that it expects, if any.
@@ -206,6 +208,7 @@ fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
         local: container
             .and_then(|container| container.address)
             .map(|address| SocketAddr::new(address, port.target)),
+        is_private: task.is_private(port.protocol, port.target),
         weight: WEIGHT,
         proxy_protocol: proxy_protocol(task, port),
         // A task whose checks fail keeps its connections: it may still serve them.

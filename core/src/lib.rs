@@ -32,6 +32,7 @@
 //!
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
+//! - [`private_ports`] keeps ports on a loopback address from other clients.
 //! - [`difference`] lists the fields in which two specifications differ.
 //! - [`data_warnings`] warns about specifications that lose or damage data.
 //! - [`condition`] says in one word how a service is doing.
@@ -82,6 +83,7 @@ pub mod networks;
 pub mod notices;
 pub mod orchestrator;
 pub mod plan;
+pub mod private_ports;
 pub mod random;
 pub mod rebalance;
 pub mod recovery;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use swarmlet_lb::metrics::{Labels, Page, signed};
+use swarmlet_lb::status::Status;
 use swarmlet_manager::Manager;
 
 use crate::balancer::Condition;
@@ -43,9 +44,20 @@ pub(crate) async fn page(phase: &Phase) -> Page {
         if let Some(manager) = &active.manager {
             cluster(&mut metrics, manager);
         }
-        metrics.balancers(&active.balancer.generations().await);
+        let mut generations = active.balancer.generations().await;
+        hide_private_ports(&mut generations);
+        metrics.balancers(&generations);
     }
     metrics
+}
+
+/// The page has no authentication, and the task port behind a loopback address is open in containers of earlier versions.
+fn hide_private_ports(generations: &mut [Status]) {
+    let listeners = generations.iter_mut().flat_map(|it| &mut it.listeners);
+    let private = listeners.filter(|it| it.listen.ip.is_some_and(|ip| ip.is_loopback()));
+    for endpoint in private.flat_map(|it| &mut it.endpoints) {
+        endpoint.address.set_port(0);
+    }
 }
 
 /// A manager's series about the cluster, which are the same on all managers.

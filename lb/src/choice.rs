@@ -333,6 +333,7 @@ mod tests {
                 proxy_protocol: None,
                 state: EndpointState::Ready,
                 host: None,
+                is_private: false,
             }],
             tls: None,
         };

@@ -38,6 +38,12 @@ pub trait Extension: Send + Sync + 'static {
     /// attempt whose future is dropped.
     fn connect(&self, host: &str, endpoint: &str, address: SocketAddr) -> Option<Connecting>;
 
+    /// An address of this machine that passes datagrams to a private endpoint, and returns its answers to each
+    /// sender. Returns `None` if the extension cannot reach the host.
+    fn tunnel(&self, _host: &str, _endpoint: &str, _address: SocketAddr) -> Option<SocketAddr> {
+        None
+    }
+
     /// The sockets that a successor needs, by name. The daemon keeps duplicates.
     fn sockets(&self) -> BoxFuture<'_, Vec<(String, Arc<OwnedFd>)>>;
 

@@ -42,6 +42,8 @@ pub(crate) struct Witness {
     pub(crate) address: SocketAddr,
     /// The version of the PROXY header that the endpoint expects.
     pub(crate) greeting: Option<proxy::Version>,
+    /// It never accepts direct connections.
+    pub(crate) is_private: bool,
 }
 
 impl Host {
@@ -144,6 +146,7 @@ mod tests {
                 id: "a".to_owned(),
                 address: "10.0.0.1:20000".parse().unwrap(),
                 greeting: None,
+                is_private: false,
             };
             let doubts = host.doubts();
             host.doubt(endpoint, begun);

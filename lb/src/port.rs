@@ -284,7 +284,7 @@ impl Port {
             && outcome != Outcome::Unanswered
         {
             host.note_answer();
-            if outcome == Outcome::Connected {
+            if outcome == Outcome::Connected && !endpoint.is_private {
                 host.note_connected();
             }
         }

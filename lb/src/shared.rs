@@ -142,6 +142,15 @@ impl Shared {
     /// Connects through the extension if the endpoint's host does not accept direct connections. Returns
     /// `None` if the caller must connect to the endpoint's address.
     pub(crate) fn bypass_for(&self, endpoint: &Endpoint) -> Option<Connecting> {
+        if endpoint.is_private {
+            let host = endpoint.host();
+            let connecting =
+                host.and_then(|it| self.bypass(&it.id, &endpoint.id, endpoint.address));
+            // A direct connect could reach only another program.
+            let failed =
+                || -> Connecting { Box::pin(async { Err(crate::extension::Failure::Unanswered) }) };
+            return Some(connecting.unwrap_or_else(failed));
+        }
         let host = endpoint.bypassed_host()?;
         self.bypass(&host.id, &endpoint.id, endpoint.address)
     }
@@ -155,6 +164,15 @@ impl Shared {
     ) -> Option<Connecting> {
         let extension = self.extension.get()?.upgrade()?;
         extension.connect(host, endpoint, address)
+    }
+
+    /// Where the datagrams for an endpoint go; `None` if it is private and the extension cannot reach it.
+    pub(crate) fn datagrams_for(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
+        if !endpoint.is_private {
+            return Some(endpoint.address);
+        }
+        let extension = self.extension.get()?.upgrade()?;
+        extension.tunnel(&endpoint.host()?.id, &endpoint.id, endpoint.address)
     }
 
     /// What limits clients that wait for an endpoint.

@@ -164,6 +164,9 @@ pub struct Endpoint {
     /// probed.
     #[serde(default)]
     pub host: Option<String>,
+    /// Whether only the extension reaches the endpoint. `address` then only names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_private: bool,
 }
 
 /// Whether new connections may go to an endpoint.
@@ -402,6 +405,7 @@ mod tests {
             proxy_protocol: None,
             state: EndpointState::Ready,
             host: None,
+            is_private: false,
         }
     }
 

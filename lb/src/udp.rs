@@ -32,7 +32,7 @@
 //! | too many flows | a new flow replaces those that were silent for longest, single datagrams first |
 //! | the balancer is replaced | the new process reads from the same socket and chooses again. The old one retires its flows. |
 //! | the balancer crashes | datagrams wait in the socket, which the daemon holds; answers under way are lost |
-//! | the task ports are closed for UDP | datagrams for other hosts are lost. The relay does not carry them, and no probe notices it. With several nodes, publishing the first UDP port prints a warning. |
+//! | the task ports are closed for UDP | datagrams for other hosts are lost. The relay carries only those of private endpoints, and no probe notices it. With several nodes, publishing the first UDP port prints a warning. |
 //! | another program has the port | the node reports it, but its health page stays at 200 |
 
 mod flows;

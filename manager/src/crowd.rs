@@ -30,7 +30,8 @@ pub(crate) fn crowd(count: u32) -> State {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
-        removing: false,
+        reprivate_ports: false,
+        moving: false,
     };
     let task = |number: u32| Task {
         id: task_id(number),

@@ -172,8 +172,12 @@ impl Inbound {
                         stranger = None;
                     }
                 }
-                Kind::Connect | Kind::Probe | Kind::Published => {
+                Kind::Connect | Kind::Probe | Kind::Published | Kind::Tunnel => {
                     match self.judge(&peer, &request).await {
+                        Ok(destination) if request.kind == Kind::Tunnel => {
+                            drop(stranger);
+                            return Ok(self.serve_tunnel(destination, &mut stream).await?);
+                        }
                         Ok(destination) => {
                             stranger = None;
                             self.answer(&request, destination, &mut stream).await?;
@@ -182,7 +186,7 @@ impl Inbound {
                             tracing::debug!(peer, ?request, %denied, "connection denied");
                             // No task accepts connections to such a port: the balancer tries another one.
                             let answer = match request.kind {
-                                Kind::Published => Answer::Refused,
+                                Kind::Published | Kind::Tunnel => Answer::Refused,
                                 _ => Answer::Denied,
                             };
                             answer.write(&mut stream).await?;
@@ -205,8 +209,8 @@ impl Inbound {
             let index = self.tables.current();
             let judged = permit(&index, peer, request);
             // Published ports follow the balancer, which may have the same table a little later.
-            let is_final =
-                request.kind != Kind::Published && index.table().version >= request.version;
+            let is_final = !matches!(request.kind, Kind::Published | Kind::Tunnel)
+                && index.table().version >= request.version;
             if judged.is_ok() || is_final {
                 return judged;
             }
@@ -239,6 +243,15 @@ impl Inbound {
         Ok(judged.is_ok())
     }
 
+    /// Serves a tunnel until it is closed, or until another process takes over: the dialler then opens a new one.
+    async fn serve_tunnel(&self, task: SocketAddr, stream: &mut Stream) -> Result<(), WireError> {
+        Answer::Connected.write(stream).await?;
+        let served = self
+            .retired
+            .run_until_cancelled(crate::tunnel::deliver(stream, task));
+        Ok(served.await.unwrap_or(Ok(()))?)
+    }
+
     /// Serves a request that is allowed. The link is free afterwards.
     async fn answer(
         &self,
@@ -268,8 +281,11 @@ impl Inbound {
 /// Judges a request by a table. Returns where to connect to.
 fn permit(index: &Index, peer: &str, request: &Request) -> Result<SocketAddr, Denied> {
     let (source, destination) = (&request.source, &request.destination);
-    if request.kind == Kind::Published {
+    if matches!(request.kind, Kind::Published | Kind::Tunnel) {
         let task_port = destination.address.port();
+        if index.is_udp(task_port) != (request.kind == Kind::Tunnel) {
+            return Err(Denied::Destination);
+        }
         return judge::published(index, peer, &destination.task, task_port);
     }
     judge::incoming(index, peer, source, destination)?;

@@ -163,6 +163,13 @@ impl Index {
         }
     }
 
+    /// Whether the published port with this task port takes datagrams.
+    pub(crate) fn is_udp(&self, task_port: u16) -> bool {
+        let position = self.published.get(&task_port);
+        let published = position.and_then(|&position| self.table.published.get(position));
+        published.is_some_and(|published| published.is_udp)
+    }
+
     /// Where the task of this node accepts connections to its published port.
     pub(crate) fn published(&self, task: &str, task_port: u16) -> Option<SocketAddr> {
         let position = *self.published.get(&task_port)?;

@@ -74,6 +74,8 @@ pub struct Bridge {
     pub range: Range,
     /// The host's own address in the network.
     pub address: Ipv4Addr,
+    /// Whether its containers must not reach the host.
+    pub is_internal: bool,
 }
 
 /// Why the container network does not work on this host.
@@ -320,8 +322,7 @@ impl Owner {
         self.steering.set_ranges(&ranges, &addresses)?;
         self.has_ranges = true;
         self.inventory.current = objects;
-        let names = wanted.bridges.iter().map(|bridge| bridge.name.clone());
-        self.firewall.set(names.collect());
+        self.firewall.set(&wanted.bridges);
         for object in &self.inventory.current {
             self.create(object)?;
         }

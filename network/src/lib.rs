@@ -18,6 +18,7 @@
 //! * [`relay`]: the part that runs with the balancer: its sockets, and its two halves;
 //! * `outbound`: connections that this host's containers open, and its balancer if it must;
 //! * `datagrams` and `packet`: datagrams from and to this host's containers;
+//! * `tunnel`: datagrams of this host's balancer to private ports of other hosts;
 //! * `sessions`: which task gets a client's datagrams to a service;
 //! * `refusals`: answers to connections that the kernel drops;
 //! * `names`: what a name means to a container;
@@ -72,6 +73,8 @@
 //!   bridges. For the same reason, the uplink answers no ARP request for them, and needs no `arp_ignore`.
 //! - Two networks on one host are separated by the engine and by swarmlet's own rules, so that one of them may fail.
 //!   Routes cannot do this, because they would also block the ports that the engine publishes on the host.
+//! - Containers of an internal network begin no connection to an address of their host. Rules of iptables drop these
+//!   packets before the engine translates the addresses of its ports.
 //! - The BPF program is attached before the first route exists. Without a relay it drops every connection, so no
 //!   program of the host can answer for a container.
 //! - Both relays check a connection: the source belongs to a task on the sending node, the destination to a task on the
@@ -136,6 +139,7 @@ mod sessions;
 mod socket;
 pub mod table;
 mod tables;
+mod tunnel;
 mod watchdog;
 mod wire;
 

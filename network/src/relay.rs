@@ -207,6 +207,12 @@ impl Extension for Relay {
         }))
     }
 
+    fn tunnel(&self, host: &str, endpoint: &str, address: SocketAddr) -> Option<SocketAddr> {
+        let runtime = self.runtime.as_ref()?.handle();
+        let published = Some(&self.published).filter(|it| it.reaches(host))?;
+        published.tunnel(runtime, host, endpoint, address.port())
+    }
+
     fn sockets(&self) -> BoxFuture<'_, Vec<(String, Arc<OwnedFd>)>> {
         Box::pin(async { self.ask(Command::Sockets).await.unwrap_or_default() })
     }
@@ -493,6 +499,7 @@ fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {
                 proxy_protocol: None,
                 state,
                 host: None,
+                is_private: false,
             })
         })
         .collect()

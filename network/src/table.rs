@@ -50,6 +50,9 @@ pub struct Published {
     pub task: String,
     /// Where this node's balancer connects to.
     pub address: SocketAddr,
+    /// Whether the port takes datagrams instead of connections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_udp: bool,
 }
 
 /// The relay of another node.

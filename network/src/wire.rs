@@ -43,6 +43,8 @@ pub(crate) enum Kind {
     /// A connection of the dialler's balancer to a published port. The destination has the task and its
     /// port on the acceptor's host; the other fields of both ends are empty.
     Published,
+    /// The same for a published UDP port. After the answer, the link is a [`tunnel`](crate::tunnel) until it is closed.
+    Tunnel,
 }
 
 /// Asks the acceptor to connect to one of its containers.
@@ -129,6 +131,7 @@ impl Request {
             Kind::Datagram => 2,
             Kind::Probe => 3,
             Kind::Published => 4,
+            Kind::Tunnel => 5,
         });
         bytes.extend(self.version.to_be_bytes());
         for end in [&self.source, &self.destination] {
@@ -150,6 +153,7 @@ impl Request {
             2 => Kind::Datagram,
             3 => Kind::Probe,
             4 => Kind::Published,
+            5 => Kind::Tunnel,
             _ => return Err(WireError::Unknown("kind of request")),
         };
         let (version, ends) = rest
@@ -233,7 +237,13 @@ mod tests {
             address: SocketAddrV4::new(ip.into(), port),
             task,
         };
-        let kinds = [Kind::Connect, Kind::Datagram, Kind::Probe, Kind::Published];
+        let kinds = [
+            Kind::Connect,
+            Kind::Datagram,
+            Kind::Probe,
+            Kind::Published,
+            Kind::Tunnel,
+        ];
         (
             (prop::sample::select(kinds.to_vec()), any::<u64>()),
             any::<[(u32, u16); 2]>(),

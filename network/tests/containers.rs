@@ -194,6 +194,7 @@ fn create_second_host() -> Wanted {
                 prefix: 20,
             },
             address: [10, 208, 0, 2].into(),
+            is_internal: false,
         }],
         own: BTreeSet::from([*FAR.ip()]),
     }

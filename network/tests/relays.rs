@@ -410,6 +410,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
             proxy_protocol: None,
             state: lb::EndpointState::Ready,
             host: Some(host.clone()),
+            is_private: false,
         }],
         tls: None,
     };
@@ -460,6 +461,7 @@ async fn published_ports_use_the_relays_while_task_ports_are_closed() {
     assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
 
     cluster.table.published = vec![Published {
+        is_udp: false,
         task_port: direct.port(),
         task: "db2".to_owned(),
         address: (ip(8, 32), cluster.port).into(),

@@ -128,6 +128,7 @@ fn serving(task: &Task) -> Kind {
         node: NodeId::from_random(node),
         address: "127.0.0.1:20000".parse().unwrap(),
         local: None,
+        is_private: false,
         weight: 1,
         proxy_protocol: None,
         state: EndpointState::Ready,

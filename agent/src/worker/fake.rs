@@ -60,6 +60,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
             ports: Vec::new(),
         },
         restart: RestartHistory::default(),
+        private_ports: false,
         moving: false,
         networks: Vec::new(),
         draining: None,

@@ -35,6 +35,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
             ports: Vec::new(),
         },
         restart: RestartHistory::default(),
+        private_ports: false,
         moving: false,
         networks: Vec::new(),
         draining: None,

@@ -100,7 +100,8 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
-        removing: false,
+        reprivate_ports: false,
+        moving: false,
     }
 }
 

@@ -78,6 +78,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
             ports: Vec::new(),
         },
         restart: new.restart,
+        private_ports: false,
         moving: false,
         draining: None,
     }
@@ -121,6 +122,7 @@ pub(super) fn assign(
     };
     let mut task = task.clone();
     task.networks = networks;
+    task.private_ports = rules::private_ports::are_closed(state, node, &task.ports);
     task.node = Some(node_id.clone());
     task.generic_names = generic_names;
     task.version = change.index;

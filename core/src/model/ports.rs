@@ -127,6 +127,16 @@ impl PortSpec {
         (self.protocol, self.mode) == (Protocol::Udp, PortMode::Ingress)
     }
 
+    /// The ingress ports on a loopback address whose target no other ingress port publishes for all clients.
+    pub fn private(ports: &[Self]) -> impl Iterator<Item = &Self> {
+        let ingress = move || ports.iter().filter(|port| port.mode == PortMode::Ingress);
+        ingress().filter(move |port| {
+            ingress()
+                .filter(|other| (other.protocol, other.target) == (port.protocol, port.target))
+                .all(|other| other.address.is_some())
+        })
+    }
+
     pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
         let same_number = self.published != 0
             && (self.published, self.protocol) == (other.published, other.protocol);

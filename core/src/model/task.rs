@@ -56,6 +56,9 @@ pub struct Task {
     pub spec: Shared<TaskSpec>,
     /// The ports that the service published when the task was created.
     pub ports: Vec<PortSpec>,
+    /// Whether its [private ports](crate::private_ports) have no port on its node. Set together with the node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub private_ports: bool,
     /// [`Service::spec_version`](super::Service::spec_version) when the task was created.
     pub spec_version: Version,
     /// When it was created.
@@ -75,6 +78,14 @@ pub struct Task {
 }
 
 impl Task {
+    /// Whether only the balancer and the relay of its node reach a published target.
+    #[must_use]
+    pub fn is_private(&self, protocol: Protocol, target: u16) -> bool {
+        self.private_ports
+            && PortSpec::private(&self.ports)
+                .any(|port| (port.protocol, port.target) == (protocol, target))
+    }
+
     /// Whether its node has reported an open TCP port in a network of the cluster.
     #[must_use]
     pub fn listens(&self) -> bool {

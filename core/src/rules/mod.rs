@@ -19,6 +19,7 @@ pub(crate) mod file;
 pub(crate) mod format_1;
 pub(crate) mod network;
 pub(crate) mod placement;
+pub(crate) mod private_ports;
 mod run;
 pub(crate) mod slot;
 #[cfg(test)]

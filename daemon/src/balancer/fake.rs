@@ -144,6 +144,7 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
             false => EndpointState::Ready,
         },
         host: None,
+        is_private: false,
     };
     let listener = Listener {
         listen: 80.into(),

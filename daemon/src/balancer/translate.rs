@@ -57,6 +57,7 @@ fn listener(
             node.to_string()
         }),
         local: endpoint.local,
+        is_private: endpoint.is_private && !endpoint.local,
         proxy_protocol: endpoint.proxy_protocol.map(|version| match version {
             ProxyProtocol::V1 => proxy::Version::V1,
             ProxyProtocol::V2 => proxy::Version::V2,
@@ -85,18 +86,19 @@ fn listener(
 /// The published ports of this node's tasks, for balancers of other nodes that cannot connect to them.
 pub(super) fn published(table: &RoutedTable) -> Vec<Published> {
     let listeners = table.listeners.iter();
-    let tcp = listeners.filter(|listener| listener.listen.protocol == Protocol::Tcp);
-    let own = tcp
-        .flat_map(|listener| &listener.endpoints)
-        .filter(|endpoint| endpoint.local);
-    // A port of a task can be published more than once.
-    let published: BTreeSet<Published> = own
-        .map(|endpoint| Published {
+    let all = listeners.flat_map(|listener| {
+        let is_udp = listener.listen.protocol == Protocol::Udp;
+        let endpoints = listener.endpoints.iter();
+        let own = endpoints.filter(move |one| one.local && (one.is_private || !is_udp));
+        own.map(move |endpoint| Published {
             task_port: endpoint.task_port,
             task: endpoint.task.to_string(),
             address: endpoint.address,
+            is_udp,
         })
-        .collect();
+    });
+    // A port of a task can be published more than once.
+    let published: BTreeSet<Published> = all.collect();
     published.into_iter().collect()
 }
 

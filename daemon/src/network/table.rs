@@ -39,6 +39,7 @@ pub(super) fn wanted(networks: &NodeNetworks) -> Wanted {
             name: interface(&place.id),
             range: range(&place.subnet),
             address: bridge(&place.subnet),
+            is_internal: place.internal,
         });
     }
     Wanted {

@@ -99,8 +99,13 @@ impl Hosts {
                     id: endpoint.id.clone(),
                     address: endpoint.address,
                     greeting: endpoint.proxy_protocol,
+                    is_private: endpoint.is_private,
                 };
-                if witnesses.len() < MAX_WITNESSES && !witnesses.contains(&witness) {
+                // Only the others show that the direct way is open again, so private ones do not displace them.
+                let alike = witnesses
+                    .iter()
+                    .filter(|it| it.is_private == witness.is_private);
+                if alike.count() < MAX_WITNESSES && !witnesses.contains(&witness) {
                     witnesses.push(witness);
                 }
             }
@@ -171,7 +176,9 @@ impl Prober {
             // answered.
             let both_ways = is_silent && is_direct_silent;
             let results = self.play(witness.as_ref(), both_ways).await;
-            self.learn(results.direct, results.bypass);
+            if witness.as_ref().is_none_or(|endpoint| !endpoint.is_private) {
+                self.learn(results.direct, results.bypass);
+            }
             is_direct_silent = witness.is_some() && results.direct != Some(Outcome::Connected);
             let Some(round) = results.judge(host.answers() != before) else {
                 continue;

@@ -40,6 +40,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
             proxy_protocol: None,
             state: EndpointState::Ready,
             host: None,
+            is_private: false,
         }],
         tls: None,
     };

@@ -246,7 +246,12 @@ fn port_labels(listener: &ListenerStatus) -> Labels {
 fn endpoint_labels(listener: &ListenerStatus, endpoint: &EndpointStatus) -> Labels {
     let mut labels = port_labels(listener);
     labels.push(("task".to_owned(), endpoint.id.clone()));
-    labels.push(("address".to_owned(), endpoint.address.to_string()));
+    // A node leaves out the ports that its page must not name.
+    let address = match endpoint.address.port() {
+        0 => endpoint.address.ip().to_string(),
+        _ => endpoint.address.to_string(),
+    };
+    labels.push(("address".to_owned(), address));
     labels
 }
 

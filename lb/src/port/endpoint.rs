@@ -63,6 +63,8 @@ pub(crate) struct Endpoint {
     pub(crate) listen: ListenAddress,
     pub(crate) id: String,
     pub(crate) address: SocketAddr,
+    /// Only the extension reaches it, so its connects say nothing about the direct way to its host.
+    pub(crate) is_private: bool,
     pub(crate) counters: Counters,
     /// The endpoint's host, if it is probed.
     host: ArcSwapOption<Host>,
@@ -88,6 +90,7 @@ impl Endpoint {
             listen,
             id: listed.id.clone(),
             address: listed.address,
+            is_private: listed.is_private,
             counters: Counters::default(),
             host: ArcSwapOption::empty(),
             leaving: AtomicBool::new(false),
@@ -141,6 +144,7 @@ impl Endpoint {
                 id: self.id.clone(),
                 address: self.address,
                 greeting,
+                is_private: self.is_private,
             };
             host.doubt(endpoint, begun);
         }

@@ -59,6 +59,7 @@ fn endpoint(id: &str) -> table::Endpoint {
         proxy_protocol: None,
         state: Ready,
         host: None,
+        is_private: false,
     }
 }
 

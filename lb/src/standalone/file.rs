@@ -292,6 +292,7 @@ fn endpoint(raw: &Spanned<RawEndpoint>) -> Endpoint {
             EndpointState::Ready
         },
         host: None,
+        is_private: false,
     }
 }
 

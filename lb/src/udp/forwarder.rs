@@ -221,6 +221,9 @@ impl Forwarder {
             Err(error) => {
                 tracing::debug!(port = %port.listen(), %error, "cannot open a flow");
                 lease.count_failure();
+                if lease.endpoint().is_private {
+                    self.eject(&port, lease.endpoint().key);
+                }
                 return port.count_unserved();
             }
         };
@@ -244,7 +247,8 @@ impl Forwarder {
 
     /// Opens the socket of the next flow.
     fn connect(&self, lease: &Lease) -> io::Result<UdpSocket> {
-        let socket = socket::connect(lease.endpoint().address)?;
+        let address = self.shared.datagrams_for(lease.endpoint());
+        let socket = socket::connect(address.ok_or(io::ErrorKind::HostUnreachable)?)?;
         self.watch(&socket, self.flows.next_id())?;
         Ok(socket)
     }

@@ -217,6 +217,7 @@ pub(crate) fn ready(id: &str, address: SocketAddr) -> Endpoint {
         proxy_protocol: None,
         state: EndpointState::Ready,
         host: None,
+        is_private: false,
     }
 }
 

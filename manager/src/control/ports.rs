@@ -13,7 +13,9 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 
 /// Names the firewall rule that the cluster's first UDP port needs. No probe notices that the rule is missing.
 fn first_udp_port(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let has_udp = |spec: &ServiceSpec| spec.ports.iter().any(PortSpec::is_ingress_udp);
+    // The relays carry the datagrams of private ports.
+    let is_public_udp = |port: &PortSpec| port.is_ingress_udp() && port.address.is_none();
+    let has_udp = |spec: &ServiceSpec| spec.ports.iter().any(is_public_udp);
     if !has_udp(spec) || state.services().any(|service| has_udp(&service.spec)) {
         return None;
     }

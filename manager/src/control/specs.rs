@@ -2,6 +2,7 @@
 
 use swarmlet_core::data_warnings;
 use swarmlet_core::model::{Service, ServiceSpec};
+use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::update_service_request::Change;
@@ -58,6 +59,7 @@ impl ControlService {
         let change = change.ok_or_else(|| Status::invalid_argument("the request has no change"))?;
         let mut spec = services::changed(state, self.features, &service.spec, change)?;
         images.set(&mut spec);
+        private_ports::replace_tasks(state, service, &mut spec);
         Ok((service, spec))
     }
 }

@@ -90,6 +90,7 @@ fn connections_to_published_ports() {
     let address = "172.17.0.2:80".parse().unwrap();
     let mut table = example::table("b");
     table.published = vec![Published {
+        is_udp: false,
         task_port: 20_000,
         task: "web2".to_owned(),
         address,

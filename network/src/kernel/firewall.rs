@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use self::rules::{CHAINS, Chain, own};
+use super::Bridge;
 
 /// Firewalls change rarely, and looking at them takes a process.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -14,7 +15,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// Keeps the rules for the host's bridges in force.
 #[derive(Default)]
 pub(super) struct Firewall {
-    bridges: Vec<String>,
+    bridges: Vec<Bridge>,
     checked: Option<Instant>,
     /// The last failure of each chain. Each one is logged once.
     failures: [Option<String>; CHAINS.len()],
@@ -22,9 +23,9 @@ pub(super) struct Firewall {
 
 impl Firewall {
     /// The first call also removes the rules that an earlier daemon has left.
-    pub(super) fn set(&mut self, bridges: Vec<String>) {
+    pub(super) fn set(&mut self, bridges: &[Bridge]) {
         if self.checked.is_none() || bridges != self.bridges {
-            self.bridges = bridges;
+            self.bridges = bridges.to_vec();
             self.check();
         }
     }
@@ -63,7 +64,7 @@ impl Firewall {
 }
 
 /// Adds the rules that these bridges need, and removes swarmlet's other rules.
-fn update(chain: Chain, bridges: &[String]) -> io::Result<()> {
+fn update(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
     // Without iptables, ufw and Docker do not work either.
     let Some(listed) = iptables(chain, "-S", "")? else {
         return Ok(());

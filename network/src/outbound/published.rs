@@ -17,13 +17,17 @@
 //! 4. The balancer tries a task port of the host twice a second. Once this succeeds, new connections are direct again.
 //!
 //! `lb/src/balancer/way.rs` decides this for each host. `Extension::connect` is the balancer's interface to the relay.
+//!
+//! Private ports have no task port, so their connections always take this way, and their datagrams a [`tunnel`].
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::collections::HashMap;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swarmlet_lb::choice::Failure;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{Outbound, accepted, ask, carry_remote};
@@ -31,6 +35,7 @@ use crate::judge::End;
 use crate::link::{Link, Links};
 use crate::socket::Pairs;
 use crate::tables::Tables;
+use crate::tunnel;
 use crate::wire::Kind;
 
 /// Takes the connections of this host's balancer.
@@ -40,7 +45,11 @@ pub(crate) struct Published {
     /// Shared with the connections of containers.
     room: Arc<Semaphore>,
     pairs: Pairs,
+    /// The entrances of the tunnels, by task and task port.
+    tunnels: Mutex<Tunnels>,
 }
+
+type Tunnels = HashMap<(String, u16), SocketAddr>;
 
 /// A connection that a task has accepted.
 struct Accepted {
@@ -60,6 +69,7 @@ impl Published {
             links: Arc::clone(&outbound.links),
             room: Arc::clone(&outbound.room),
             pairs: Pairs::default(),
+            tunnels: Mutex::default(),
         }
     }
 
@@ -96,17 +106,64 @@ impl Published {
         }
     }
 
-    async fn connect(&self, node: &str, task: String, task_port: u16) -> Result<Accepted, Failure> {
-        let permit = Arc::clone(&self.room).try_acquire_owned();
-        let permit = permit.map_err(|_| Failure::Local)?;
+    /// The loopback address that takes datagrams for a task. The first call opens the tunnel.
+    pub(crate) fn tunnel(
+        self: &Arc<Self>,
+        runtime: &Handle,
+        node: &str,
+        task: &str,
+        task_port: u16,
+    ) -> Option<SocketAddr> {
+        let key = (task.to_owned(), task_port);
+        let mut tunnels = self.tunnels();
+        if let Some(address) = tunnels.get(&key) {
+            return Some(*address);
+        }
+        let (entrance, address) = tunnel::entrance(runtime)
+            .inspect_err(|error| tracing::debug!(%error, "cannot open a tunnel"))
+            .ok()?;
+        tunnels.insert(key.clone(), address);
+        drop(tunnels);
+        runtime.spawn(Arc::clone(self).keep_tunnel(entrance, node.to_owned(), key));
+        Some(address)
+    }
+
+    /// Closes the entrance once it is idle or the task cannot be reached. The balancer's flows are then refused, and
+    /// choose another endpoint.
+    async fn keep_tunnel(self: Arc<Self>, entrance: UdpSocket, node: String, key: (String, u16)) {
+        while tunnel::is_used(&entrance).await
+            && let Ok(mut link) = self.open(Kind::Tunnel, &node, key.0.clone(), key.1).await
+            && let Err(error) = tunnel::carry(&mut *link.stream, &entrance).await
+        {
+            tracing::debug!(node, %error, "a tunnel has ended");
+            tokio::time::sleep(tunnel::PAUSE).await;
+        }
+        self.tunnels().remove(&key);
+    }
+
+    fn tunnels(&self) -> MutexGuard<'_, Tunnels> {
+        self.tunnels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn open(
+        &self,
+        kind: Kind,
+        node: &str,
+        task: String,
+        task_port: u16,
+    ) -> Result<Link, Failure> {
         let end = |task, port| End {
             task,
             address: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port),
         };
         let (source, destination) = (end(String::new(), 0), end(task, task_port));
-        let kind = Kind::Published;
-        let asked = ask(&self.links, &self.tables, kind, source, node, destination);
-        let link = accepted(asked.await?)?;
+        accepted(ask(&self.links, &self.tables, kind, source, node, destination).await?)
+    }
+
+    async fn connect(&self, node: &str, task: String, task_port: u16) -> Result<Accepted, Failure> {
+        let permit = Arc::clone(&self.room).try_acquire_owned();
+        let permit = permit.map_err(|_| Failure::Local)?;
+        let link = self.open(Kind::Published, node, task, task_port).await?;
         let (near, far) = self.pairs.connect().await.map_err(|error| {
             tracing::warn!(%error, "cannot connect the balancer with the relay");
             Failure::Local
@@ -138,6 +195,7 @@ mod tests {
             links: Arc::new(links),
             room: Arc::clone(&room),
             pairs: Pairs::default(),
+            tunnels: Mutex::default(),
         });
         let (reply, answer) = oneshot::channel();
         let serve = published.serve("lost".to_owned(), "task".to_owned(), 20_000, reply);

@@ -76,6 +76,7 @@ pub(crate) fn wanted() -> Wanted {
             prefix: 20,
         },
         address: [10, 208, third, 2].into(),
+        is_internal: false,
     };
     let own = [[10, 208, 0, 20], [10, 208, 0, 21], [10, 208, 16, 20]];
     Wanted {

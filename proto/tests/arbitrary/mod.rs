@@ -300,6 +300,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
             desired,
             status,
             restart,
+            private_ports: slot % 2 == 0,
             moving,
             draining,
         }
@@ -437,6 +438,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
                 node,
                 address,
                 local,
+                is_private: weight % 2 == 0,
                 weight,
                 proxy_protocol: proxy,
                 state,

@@ -141,6 +141,7 @@ fn bindings(scope: &Scope, task: &Task, ports: &[TaskPort]) -> PortMap {
     let mut bindings: PortMap = HashMap::new();
     for port in ports {
         let address = match port.mode {
+            PortMode::Ingress if task.is_private(port.protocol, port.target) => continue,
             PortMode::Ingress => scope.advertise.to_string(),
             PortMode::Host => {
                 let mut specs = task.ports.iter().filter(|spec| {

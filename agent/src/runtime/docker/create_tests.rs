@@ -23,6 +23,29 @@ fn create(edit: impl FnOnce(&mut Task), ports: &[TaskPort]) -> ContainerCreateBo
 }
 
 #[test]
+fn a_private_port_is_not_bound_on_the_host() {
+    let bound = |private_ports| {
+        let spec = |target, address| swarmlet_core::model::PortSpec {
+            target,
+            published: target,
+            address,
+            ..Default::default()
+        };
+        let edit = |task: &mut Task| {
+            task.ports = vec![spec(80, None), spec(5432, Some([127, 0, 0, 1].into()))];
+            task.private_ports = private_ports;
+        };
+        let ports = [80, 5432].map(|target| port(target, 20_000 + target, PortMode::Ingress));
+        let host = create(edit, &ports).host_config.unwrap();
+        let mut bound: Vec<String> = host.port_bindings.unwrap().into_keys().collect();
+        bound.sort();
+        bound
+    };
+    assert_eq!(bound(true), ["80/tcp"]);
+    assert_eq!(bound(false), ["5432/tcp", "80/tcp"]);
+}
+
+#[test]
 fn what_is_not_given_is_the_images() {
     let body = create(|_| {}, &[]);
     assert_eq!(body.image.as_deref(), Some("whoami"));

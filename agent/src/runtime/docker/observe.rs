@@ -38,6 +38,8 @@ pub(super) fn container(
     let mut image_volumes = declared.unwrap_or_default();
     image_volumes.sort();
     image_volumes.truncate(ContainerStatus::MAX_IMAGE_VOLUMES);
+    let ports = label(label::PORTS).map_or_else(Vec::new, |text| ports_from_text(text));
+    let host = found.host_config.as_ref();
     Ok(Some(Container {
         task,
         task_name: label(label::TASK_NAME).cloned().unwrap_or_default(),
@@ -47,10 +49,8 @@ pub(super) fn container(
             .and_then(|pid| u32::try_from(pid).ok())
             .unwrap_or(0),
         address: found.network_settings.as_ref().and_then(address),
-        ports: label(label::PORTS)
-            .map(|text| ports_from_text(text))
-            .unwrap_or_default(),
-        host_address: found.host_config.as_ref().and_then(host_address),
+        host_address: host.and_then(|config| host_address(config, &ports)),
+        ports,
         state: container_state(state)?,
         image_volumes,
         failing: failing(state),
@@ -107,10 +107,15 @@ fn failing(state: &EngineState) -> Option<String> {
     }
 }
 
-/// Returns the host's address on which ingress ports are bound. Ports in host mode name no address.
-fn host_address(config: &HostConfig) -> Option<IpAddr> {
+/// Returns the host's address on which ingress ports are bound. A port in host mode may have a loopback address.
+fn host_address(config: &HostConfig, ports: &[TaskPort]) -> Option<IpAddr> {
+    let in_host_mode = ports.iter().filter(|port| port.mode == PortMode::Host);
+    let others: Vec<_> = in_host_mode
+        .map(|port| Some(port.host.to_string()))
+        .collect();
     let bindings = config.port_bindings.as_ref()?.values().flatten().flatten();
     bindings
+        .filter(|binding| !others.contains(&binding.host_port))
         .filter_map(|binding| binding.host_ip.as_ref()?.parse().ok())
         .next()
 }
@@ -283,10 +288,16 @@ mod tests {
                 host_port: Some("20001".to_owned()),
             };
             let bindings = addresses.iter().map(binding).collect();
-            host_address(&HostConfig {
+            let config = HostConfig {
                 port_bindings: Some([("80/tcp".to_owned(), Some(bindings))].into()),
                 ..HostConfig::default()
-            })
+            };
+            // A port in host mode may be published on a loopback address.
+            assert_eq!(
+                host_address(&config, &ports_from_text("80/tcp=20001@host")),
+                None
+            );
+            host_address(&config, &ports_from_text("80/tcp=20001"))
         };
         assert_eq!(bound(&[]), None);
         assert_eq!(bound(&[""]), None);

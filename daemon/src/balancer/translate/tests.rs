@@ -23,6 +23,7 @@ fn tables_are_translated() {
         task_port: 20_001,
         weight: 1,
         local: number == 1,
+        is_private: false,
         proxy_protocol: Some(ProxyProtocol::V2).filter(|_| draining),
         draining,
     };
@@ -78,8 +79,9 @@ fn tables_are_translated() {
         (false, Some(Version::V2))
     );
     table.validate().unwrap();
-    // Relays carry no published UDP, and other nodes answer for their own tasks.
+    // Relays carry no public UDP, and other nodes answer for their own tasks.
     let published = Published {
+        is_udp: false,
         task_port: 20_001,
         task: task(1).to_string(),
         address: "10.0.0.1:20000".parse().unwrap(),

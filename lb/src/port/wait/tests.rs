@@ -38,6 +38,7 @@ impl Subject {
             proxy_protocol: None,
             state: EndpointState::Ready,
             host: None,
+            is_private: false,
         };
         let listener = Listener {
             listen: 80.into(),

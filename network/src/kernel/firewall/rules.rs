@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use crate::kernel::Bridge;
+
 /// Packets from the bridges of container networks, unless they are for an address of the host:
 /// steered addresses are not in the table `local`.
 const TO_RELAY: &str =
@@ -19,7 +21,13 @@ const FIRST: &str = "-I";
 const LAST: &str = "-A";
 
 /// `Input` comes first, because services depend on it.
-pub(super) const CHAINS: [Chain; 3] = [Chain::Input, Chain::Forward, Chain::Isolation];
+pub(super) const CHAINS: [Chain; 5] = [
+    Chain::Input,
+    Chain::Forward,
+    Chain::Isolation,
+    Chain::Host,
+    Chain::Broadcast,
+];
 
 /// A chain of iptables in which swarmlet has rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,29 +41,41 @@ pub(in crate::kernel) enum Chain {
     /// Docker separates networks too, but many versions stop doing so when firewalld reloads (CVE-2025-54410). This
     /// chain is in the table `mangle`, which decides before Docker's rules accept a packet.
     Isolation,
+    /// The engine keeps an internal network from other hosts, but not from its own. This chain decides before the
+    /// engine translates the addresses of its ports, and before any firewall accepts a packet. Answers to the balancer
+    /// and the relay pass, and so do packets for steered addresses.
+    Host,
+    /// Sockets of the host also get broadcasts. In the chain `Host`, a rule would drop those between containers too.
+    Broadcast,
 }
 
 impl Chain {
     pub(super) fn table(self) -> &'static str {
         match self {
             Self::Input | Self::Forward => "filter",
-            Self::Isolation => "mangle",
+            Self::Isolation | Self::Host | Self::Broadcast => "mangle",
         }
     }
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Input => "INPUT",
+            Self::Input | Self::Broadcast => "INPUT",
+            Self::Host => "PREROUTING",
             Self::Forward | Self::Isolation => "FORWARD",
         }
     }
 
     /// The rules for these bridges in the order in which they must be added, each after the command that adds it.
     /// `listed` is the output of `iptables -S` for this chain.
-    pub(super) fn wanted(self, listed: &str, bridges: &[String]) -> Vec<(&'static str, String)> {
+    pub(super) fn wanted(self, listed: &str, bridges: &[Bridge]) -> Vec<(&'static str, String)> {
         let within = |add| {
             let rule = move |bridge| (add, format!("-i {bridge} -o {bridge} {COMMENT} -j ACCEPT"));
-            bridges.iter().map(rule)
+            bridges.iter().map(|bridge| &bridge.name).map(rule)
+        };
+        let internal = |packets: &str| -> Vec<_> {
+            let internal = bridges.iter().filter(|bridge| bridge.is_internal);
+            let rule = |name| format!("-i {name} -m addrtype {packets} {COMMENT} -j DROP");
+            internal.map(|bridge| (FIRST, rule(&bridge.name))).collect()
         };
         match self {
             Self::Input if !bridges.is_empty() => vec![(FIRST, TO_RELAY.to_owned())],
@@ -64,6 +84,8 @@ impl Chain {
             Self::Isolation if bridges.len() > 1 => within(FIRST)
                 .chain([(LAST, BETWEEN_BRIDGES.to_owned())])
                 .collect(),
+            Self::Host => internal("--dst-type LOCAL -m conntrack --ctstate NEW"),
+            Self::Broadcast => internal("--dst-type BROADCAST,MULTICAST"),
             Self::Input | Self::Forward | Self::Isolation => Vec::new(),
         }
     }
@@ -94,7 +116,15 @@ mod tests {
     const WITHIN: &str = "-i swl-a -o swl-a -m comment --comment swarmlet -j ACCEPT";
 
     fn wanted(chain: Chain, listed: &str, bridges: usize) -> Vec<String> {
-        let names = ["swl-a", "swl-b"].map(str::to_owned);
+        let names = ["swl-a", "swl-b"].map(|name| Bridge {
+            name: name.to_owned(),
+            range: swarmlet_bpf::Range {
+                base: [10, 208, 0, 0].into(),
+                prefix: 20,
+            },
+            address: [10, 208, 0, 2].into(),
+            is_internal: name == "swl-b",
+        });
         let rules = chain.wanted(listed, &names[..bridges]).into_iter();
         rules.map(|(add, rule)| format!("{add} {rule}")).collect()
     }
@@ -128,6 +158,19 @@ mod tests {
         assert_eq!(rules[2..], [format!("-A {BETWEEN_BRIDGES}")]);
         let listed = format!("-A FORWARD {WITHIN}\n-A FORWARD {BETWEEN_BRIDGES}\n");
         assert_eq!(Vec::from_iter(own(&listed)), [BETWEEN_BRIDGES, WITHIN]);
+    }
+
+    #[test]
+    fn only_internal_bridges_are_kept_from_the_host() {
+        for chain in [Chain::Host, Chain::Broadcast] {
+            assert_eq!(wanted(chain, "", 1), [""; 0]);
+            let rules = wanted(chain, "", 2);
+            assert_eq!(rules.len(), 1);
+            let rule = rules[0].strip_prefix("-I ").unwrap();
+            assert!(rule.starts_with("-i swl-b ") && rule.ends_with("DROP"));
+            let listed = format!("-A {} {rule}\n", chain.name());
+            assert_eq!(Vec::from_iter(own(&listed)), [rule]);
+        }
     }
 
     #[test]
