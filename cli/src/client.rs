@@ -20,6 +20,7 @@ use swarmlet_proto::v1::local_backups_client::LocalBackupsClient;
 use swarmlet_proto::v1::local_balancer_client::LocalBalancerClient;
 use swarmlet_proto::v1::local_client::LocalClient;
 use swarmlet_proto::v1::logs_client::LogsClient;
+use swarmlet_proto::v1::notifications_client::NotificationsClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -146,6 +147,11 @@ impl Client {
     /// Client for the events of the cluster.
     pub(crate) fn events(&self) -> EventsClient<Channel> {
         EventsClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_LIMIT_BYTES)
+    }
+
+    /// Client for notifications.
+    pub(crate) fn notifications(&self) -> NotificationsClient<Channel> {
+        NotificationsClient::new(self.channel.clone())
     }
 
     /// Client for commands in containers.

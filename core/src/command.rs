@@ -234,6 +234,8 @@ pub enum Command {
     /// Sets the account, and ends all orders and pauses. Its version is the one that the proposer saw; zero if there
     /// was no account.
     SetAcmeAccount(Box<AcmeAccount>),
+    /// Replaces the state of notifications, if it still has the given version. An empty URL removes it.
+    PutNotifier(Box<crate::model::Notifier>),
     /// Replaces the record of a server name. A record without certificate, order and failure is removed.
     PutCertificate {
         /// The new record, with the version that the proposer saw.

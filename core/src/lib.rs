@@ -25,6 +25,7 @@
 //! - [`networks`] creates the network of services that name none.
 //! - [`files`] removes old versions of secrets and configs.
 //! - [`certificates`] decides when to order and to renew the certificates of published names.
+//! - [`notifications`] decides which failures the leader posts to the user's URL, and when.
 //! - [`rejoin`] removes the old entries of machines that joined again.
 //! - [`endpoints`] derives the routing table for published ports.
 //!
@@ -81,6 +82,7 @@ pub mod model;
 pub mod moment;
 pub mod networks;
 pub mod notices;
+pub mod notifications;
 pub mod orchestrator;
 pub mod plan;
 pub mod private_ports;

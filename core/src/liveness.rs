@@ -93,7 +93,7 @@ pub fn judge(
             state: verdict,
             message: match verdict {
                 NodeState::Ready => String::new(),
-                _ if age == LEFT => "the node has left the swarm".to_owned(),
+                _ if age == LEFT => HAS_LEFT.to_owned(),
                 NodeState::Unknown | NodeState::Down => {
                     let silent = silence(node, age, now);
                     format!("no heartbeat for {} s", silent.as_secs())
@@ -103,6 +103,9 @@ pub fn judge(
     }
     commands
 }
+
+/// The status message of a node that is down because its user has run `leave`.
+pub(crate) const HAS_LEFT: &str = "the node has left the swarm";
 
 /// When an unknown node may go down only because time passes. When a ready node becomes unknown depends on
 /// heartbeats, which are not in the state; the shell has a timer for that.

@@ -82,6 +82,11 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Service(spec) if Setting::uses_schema(spec, 2)),
     },
+    Feature {
+        name: "`cluster update --notify`",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Command(Command::PutNotifier(_))),
+    },
     ORIGINS,
     Feature {
         name: "reports of volumes",

@@ -3,6 +3,7 @@
 mod deployments;
 mod load;
 mod mark;
+mod notifier;
 mod tasks;
 mod volumes;
 
@@ -37,6 +38,7 @@ pub struct State {
     /// By name.
     pub(crate) volumes: BTreeMap<String, Arc<Volume>>,
     pub(crate) node_volumes: BTreeMap<NodeId, Arc<NodeVolumes>>,
+    pub(crate) notifier: Option<Arc<crate::model::Notifier>>,
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By name.
     pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,

@@ -42,6 +42,14 @@ pub struct Unreachable {
     reason: String,
 }
 
+impl Unreachable {
+    /// The cause alone, for callers whose URL is a secret. Causes of DNS and TLS may still name the host.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+}
+
 impl HttpClient {
     /// A client that trusts only the certificates in `pem`; `None` if there are none.
     #[must_use]

@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 55] = [
+const RULES: [(&str, Callers); 58] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
@@ -80,6 +80,12 @@ const RULES: [(&str, Callers); 55] = [
     ("/swarmlet.v1.Logs/PublishLogs", Callers::Nodes),
     ("/swarmlet.v1.Logs/ReadLogs", Callers::Managers),
     ("/swarmlet.v1.Notices/Announce", Callers::Nodes),
+    (
+        "/swarmlet.v1.Notifications/InspectNotifier",
+        Callers::Managers,
+    ),
+    ("/swarmlet.v1.Notifications/SetNotifyUrl", Callers::Managers),
+    ("/swarmlet.v1.Notifications/TestNotifier", Callers::Managers),
     ("/swarmlet.v1.Peer/AddVoter", Callers::Managers),
     ("/swarmlet.v1.Peer/ReadVersion", Callers::Managers),
     ("/swarmlet.v1.Peer/RemoveVoter", Callers::Managers),

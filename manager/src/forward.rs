@@ -80,10 +80,11 @@ const VOTER_WAIT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Services that only the leader answers.
-const LEADER_ONLY: [&str; 5] = [
+const LEADER_ONLY: [&str; 6] = [
     "/swarmlet.v1.Ca/",
     "/swarmlet.v1.Control/",
     "/swarmlet.v1.Notices/",
+    "/swarmlet.v1.Notifications/",
     "/swarmlet.v1.Peer/AddVoter",
     "/swarmlet.v1.Peer/RemoveVoter",
 ];

@@ -8,6 +8,7 @@
 //! - `ca`: admits nodes and signs their certificates
 //! - `acme`: orders the certificates of published names
 //! - `roles`, `notices` and `aws`: replace managers and hosts that go away
+//! - `notifier`: posts failures to the user's URL
 //! - `autoscaler`: changes the number of tasks with their load
 //! - `control`: the API of the command line
 //! - `logs`: collects container logs from the agents, which show `tickets`

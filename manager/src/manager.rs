@@ -22,6 +22,7 @@ use swarmlet_proto::v1::events_server::EventsServer;
 use swarmlet_proto::v1::exec_server::ExecServer;
 use swarmlet_proto::v1::logs_server::LogsServer;
 use swarmlet_proto::v1::notices_server::NoticesServer;
+use swarmlet_proto::v1::notifications_server::NotificationsServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
 
 use crate::access::{self, Gate};
@@ -40,6 +41,7 @@ use crate::leader::reports::Intake;
 use crate::leader::volatile::VolatileState;
 use crate::logs::{LogsService, MAX_MESSAGE_BYTES};
 use crate::notices::NoticesService;
+use crate::notifier::{self, NotificationsService};
 use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
@@ -184,6 +186,7 @@ impl Manager {
         tasks.spawn(consistency::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(acme::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(autoscaler::run(raft.clone(), volatile.clone(), stop()));
+        tasks.spawn(notifier::run(raft.clone(), stop()));
         tasks.spawn(aws::run(raft.clone(), stop()));
         tasks.spawn(leader::run(raft.clone(), volatile, features, stop()));
         tasks.spawn(feed::run(inner.feed.clone(), raft.clone(), stop()));
@@ -225,6 +228,7 @@ impl Manager {
             .add_service(self.peer_server())
             .add_service(DispatcherServer::new(dispatcher))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
+            .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(inner.exec.clone()))
             .add_service(self.events_server())
@@ -250,6 +254,7 @@ impl Manager {
     #[must_use]
     pub fn local_routes(&self) -> Routes {
         Routes::new(self.control_server())
+            .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))
             .add_service(self.events_server())
@@ -319,6 +324,14 @@ impl Manager {
             resolve_image: self.inner.resolve_image.clone(),
         })
         .max_decoding_message_size(REQUEST_LIMIT_BYTES)
+    }
+
+    /// The notifications, the same on the cluster port and on the local socket.
+    fn notifications_server(&self) -> NotificationsServer<NotificationsService> {
+        NotificationsServer::new(NotificationsService {
+            raft: self.inner.raft.clone(),
+            features: self.inner.features,
+        })
     }
 
     /// The log service, the same on the cluster port and on the local socket.

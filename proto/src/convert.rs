@@ -20,6 +20,7 @@ pub mod format_1;
 mod lenient;
 mod network;
 mod node;
+mod notifier;
 mod placement;
 mod ports;
 mod problem;

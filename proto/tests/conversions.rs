@@ -53,6 +53,7 @@ const fn variants() -> usize {
             | Command::UseVolume(_)
             | Command::RemoveVolumeCopy(_)
             | Command::RemoveVolume { .. }
+            | Command::PutNotifier(_)
             | Command::SetAcmeAccount(_)
             | Command::PutCertificate { .. }
             | Command::CreateService { .. }
@@ -84,7 +85,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    55
+    56
 }
 
 #[test]
@@ -138,6 +139,12 @@ proptest! {
         staged in arbitrary::deployment::staged(),
     ) {
         let state = State::default().with_deployments(vec![deployment], vec![staged]);
+        prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
+    }
+
+    #[test]
+    fn notifiers_read_back(notifier in arbitrary::notifier::notifier()) {
+        let state = State::default().with_notifier(Some(notifier));
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
     }
 

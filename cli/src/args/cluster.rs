@@ -25,6 +25,12 @@ pub(crate) struct ClusterUpdateArgs {
     /// IPv4 block from which new networks get their subnets; existing networks keep theirs
     #[arg(long, value_name = "CIDR", value_parser = crate::values::address_pool)]
     pub(crate) default_addr_pool: Option<Cidr>,
+    /// Post failures as JSON to this URL, such as a webhook of Slack; `-` reads it from standard input, `off` stops
+    #[arg(long, value_name = "URL")]
+    pub(crate) notify: Option<String>,
+    /// Post a test message, and show the result
+    #[arg(long)]
+    pub(crate) notify_test: bool,
     /// Let EC2 instances with this IAM role join, and become managers
     #[arg(long, value_name = "NAME")]
     pub(crate) manager_role_add: Vec<String>,

@@ -35,8 +35,17 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         remove_roles: args.role_rm,
         address_pool: args.default_addr_pool.map(|pool| pool.to_string()),
     };
-    call(client.control().update_cluster(request)).await?;
-    Ok(print("Cluster updated.\n")?)
+    if request != v1::UpdateClusterRequest::default() {
+        call(client.control().update_cluster(request)).await?;
+        print("Cluster updated.\n")?;
+    }
+    if let Some(url) = &args.notify {
+        super::notify::set(url, client).await?;
+    }
+    if args.notify_test {
+        super::notify::test(client).await?;
+    }
+    Ok(())
 }
 
 /// Shows or rotates a join token.

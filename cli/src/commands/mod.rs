@@ -18,6 +18,7 @@ pub(crate) mod lb;
 pub(crate) mod logs;
 pub(crate) mod network;
 pub(crate) mod node;
+mod notify;
 mod plan;
 mod rebalance;
 mod registry_auth;

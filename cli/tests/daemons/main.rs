@@ -19,6 +19,7 @@ mod logs;
 mod loopback;
 mod mistakes;
 mod modes;
+mod notify;
 mod output;
 mod placement;
 mod reach;

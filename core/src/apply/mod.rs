@@ -19,6 +19,7 @@ mod file;
 mod format_1;
 mod network;
 mod node;
+mod notifier;
 mod rebalance;
 mod rejection;
 mod restore;
@@ -88,6 +89,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::ShowBackupKey => restore::show_key(state, change),
         Command::Restore(restoration) => restore::restore(state, change, restoration),
         Command::EndReturn { volume } => restore::end_return(state, change, volume),
+        Command::PutNotifier(new) => notifier::put(state, change, new),
         Command::Lead(leader) => cluster::lead(state, leader),
         Command::RaiseSchema { schema } => cluster::raise_schema(state, change, *schema),
 

@@ -28,6 +28,7 @@ mod mount;
 mod network;
 mod node;
 mod normal;
+mod notifier;
 mod one_writer;
 mod origins;
 mod own_ports;
@@ -88,6 +89,7 @@ pub use node::{
     Availability, InvalidAvailability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState,
     NodeStatus, Platform, PortProblem, Role, RuntimeKind, go_architecture,
 };
+pub use notifier::{Incident, Notifier};
 pub use origins::{NAMESPACE_LABEL, Origins, is_of};
 pub use own_ports::{OwnPorts, PublishedPort};
 pub use placement::{

@@ -2,6 +2,8 @@
 //!
 //! - `serve PORT` tells each client its host name and the client's address.
 //! - `hesitate PORT` does the same, but listens only after `listen` has run in its container.
+//! - `both PORT` does the same as `serve`, and returns the datagrams that it gets on this port.
+//! - `try HOST:PORT` only connects.
 //! - `ask HOST:PORT` prints what a server says.
 //! - `wait HOST:PORT` does the same once a server accepts connections.
 //! - `load HOST:PORT SECONDS` asks again and again, and prints the number of answers. The first
@@ -16,7 +18,7 @@ use std::{
     error::Error,
     fs,
     io::{self, Read, Write},
-    net::{Shutdown, TcpListener, TcpStream, ToSocketAddrs},
+    net::{Shutdown, TcpListener, TcpStream, ToSocketAddrs, UdpSocket},
     process,
     thread::sleep,
     time::{Duration, Instant},
@@ -43,6 +45,12 @@ fn main() -> Result<()> {
             }
             serve(port.parse()?)?;
         }
+        ["both", port] => {
+            let socket = UdpSocket::bind(("0.0.0.0", port.parse::<u16>()?))?;
+            std::thread::spawn(move || echo(&socket));
+            serve(port.parse()?)?;
+        }
+        ["try", address] => drop(connect(address)?),
         ["listen"] => fs::write(MAY_LISTEN, "")?,
         ["ask", address] => print(&ask(address)?),
         ["wait", address] => print(&wait(address)?),
@@ -72,6 +80,14 @@ fn serve(port: u16) -> Result<()> {
         let _ = client.shutdown(Shutdown::Write);
     }
     Ok(())
+}
+
+fn echo(socket: &UdpSocket) -> io::Result<()> {
+    let mut buffer = [0; 2048];
+    loop {
+        let (len, client) = socket.recv_from(&mut buffer)?;
+        socket.send_to(&buffer[..len], client)?;
+    }
 }
 
 fn connect(address: &str) -> Result<TcpStream> {

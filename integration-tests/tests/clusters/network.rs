@@ -6,6 +6,7 @@
 mod applications;
 mod firewalls;
 mod mtu;
+mod private;
 mod stack;
 
 use std::{fs, path::Path, time::Duration};

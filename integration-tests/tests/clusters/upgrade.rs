@@ -13,7 +13,7 @@ use crate::updates::traffic::Traffic;
 
 const FORMAT_1: &str = "6c5eae19";
 /// The last release. Hosts are upgraded from it one after the other.
-const PREVIOUS: &str = "7270d053";
+pub(crate) const PREVIOUS: &str = "7270d053";
 
 /// Flags of `service create` that the last release does not know.
 const NEW_FEATURE: &str = "--check-http /health --check-host example.com -p 83:80";
@@ -49,7 +49,7 @@ secrets:
   password: {file: ./password.txt}
 "#;
 
-fn release(commit: &str) -> Result<PathBuf> {
+pub(crate) fn release(commit: &str) -> Result<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("build-release");
     let mut build = Command::new(script);
     let built = build.arg(commit).stderr(Stdio::inherit()).output()?;
@@ -58,7 +58,7 @@ fn release(commit: &str) -> Result<PathBuf> {
 }
 
 /// Types a command that must succeed.
-fn run(host: &Host, program: &Path, line: &str) -> Result<String> {
+pub(crate) fn run(host: &Host, program: &Path, line: &str) -> Result<String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     host.run(program, &words)?.success()
 }
@@ -102,7 +102,7 @@ fn balances_with(host: &Host, program: &Path) -> Result<()> {
 }
 
 /// Replaces the daemon of a host, and waits until the node is ready.
-fn switch(cluster: &Cluster, host: &Host, program: &Path) -> Result<()> {
+pub(crate) fn switch(cluster: &Cluster, host: &Host, program: &Path) -> Result<()> {
     stop(host)?;
     host.spawn("daemon", program, &["daemon"])?;
     balances_with(host, program)?;

@@ -116,6 +116,7 @@ impl From<&Command> for v1::Command {
                 id: id.to_string(),
                 spec: Some(spec.into()),
             }),
+            Command::PutNotifier(new) => Kind::PutNotifier(new.as_ref().into()),
             Command::SetAcmeAccount(account) => Kind::SetAcmeAccount(account.as_ref().into()),
             Command::PutCertificate {
                 certificate,
@@ -351,6 +352,7 @@ impl TryFrom<Kind> for Command {
                 id: id("id", &m.id, NetworkId::parse)?,
                 spec: required("spec", m.spec)?,
             },
+            Kind::PutNotifier(m) => Self::PutNotifier(Box::new(m.try_into()?)),
             Kind::SetAcmeAccount(m) => Self::SetAcmeAccount(Box::new(m.try_into()?)),
             Kind::PutCertificate(m) => Self::PutCertificate {
                 certificate: Box::new(required("certificate", m.certificate)?),

@@ -31,6 +31,8 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[2, 151]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
+    // notifier
+    (2, &[120]),
     // tasks.private_ports. It has no feature: `apply` sets it only once schema 2 is in use.
     (2, &[5, 120]),
     // tasks.networks.mtu

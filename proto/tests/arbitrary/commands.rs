@@ -153,6 +153,9 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         text()
             .prop_map(|name| Command::RemoveVolume { name })
             .boxed(),
+        super::notifier::notifier()
+            .prop_map(|new| Command::PutNotifier(Box::new(new)))
+            .boxed(),
         account()
             .prop_map(|account| Command::SetAcmeAccount(Box::new(account)))
             .boxed(),

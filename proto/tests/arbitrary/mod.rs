@@ -9,6 +9,7 @@ mod https;
 mod lifecycle;
 mod network;
 mod node;
+pub(crate) mod notifier;
 mod restoration;
 mod spec;
 mod table;

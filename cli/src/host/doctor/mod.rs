@@ -10,7 +10,9 @@ mod engine;
 mod host;
 mod joining;
 mod node;
+mod notifications;
 mod ports;
+mod private;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -162,6 +162,8 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
                 let found = cluster(&nodes, &mut known);
                 findings.extend(found.into_iter().map(Finding::elsewhere));
                 closed = closed_ports(client, &nodes).await;
+                closed.extend(super::private::look(client, &nodes).await);
+                findings.extend(super::notifications::look(client).await);
             }
             Ok(Err(error)) => findings.push(no_managers(&error.to_string())),
             Err(_) => findings.push(no_managers("the managers do not respond")),

@@ -1,0 +1,221 @@
+use super::*;
+use crate::command::Command;
+use crate::model::{
+    AcmeFailure, Availability, Certificate, NodeState, PortTls, RestartCondition, TaskState,
+    Version,
+};
+use crate::testing::{World, ingress, spec};
+
+/// A cluster whose leader keeps nothing between two rounds, as if it changed each time.
+struct Watched {
+    world: World,
+    start: Timestamp,
+    /// What the receiver answers; `None` if the leader dies before it records the answer.
+    answer: Option<Result<(), String>>,
+    /// The second and the content of each attempt.
+    posted: Vec<(u64, Message)>,
+}
+
+impl Watched {
+    fn new() -> Self {
+        let world = World::new(3);
+        let mut watched = Self {
+            start: world.now,
+            world,
+            answer: Some(Ok(())),
+            posted: Vec::new(),
+        };
+        watched.edit(|it, _, now| set_url(it, "https://example.com/secret", now));
+        watched
+    }
+
+    fn edit<T>(&mut self, edit: impl FnOnce(&mut Notifier, &State, Timestamp) -> T) -> T {
+        let state = &self.world.state;
+        let mut notifier = state.notifier().cloned().unwrap_or_default();
+        let result = edit(&mut notifier, state, self.world.now);
+        if state.notifier() != Some(&notifier) {
+            self.world.ok(Command::PutNotifier(Box::new(notifier)));
+        }
+        result
+    }
+
+    fn fail_backup(&mut self, what: &str) {
+        self.edit(|it, _, now| backup_failed(it, what, "no space", now));
+    }
+
+    fn run(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            let message = self.edit(|it, state, now| {
+                observe(it, state, &[], now);
+                begin(it, now)
+            });
+            if let Some(message) = message {
+                if let Some(answer) = self.answer.clone() {
+                    self.edit(|it, _, now| end(it, &message, answer, now));
+                }
+                let second = self.world.now.since(self.start).as_secs();
+                self.posted.push((second, message));
+            }
+            self.world.pass(Duration::from_secs(1));
+        }
+    }
+
+    fn seconds(&self) -> Vec<u64> {
+        self.posted.iter().map(|(second, _)| *second).collect()
+    }
+
+    fn told(&self) -> Vec<String> {
+        let incidents = self.posted.iter().flat_map(|(_, it)| &it.incidents);
+        let line = |it: &Incident| format!("{} {} x{}", it.kind, it.subject, it.untold);
+        incidents.map(line).collect()
+    }
+
+    fn notifier(&self) -> &Notifier {
+        self.world.state.notifier().unwrap()
+    }
+}
+
+#[test]
+fn a_lost_node_is_told_once_and_a_drained_one_never() {
+    let mut it = Watched::new();
+    it.world.availability(3, Availability::Drain);
+    it.world.node_is(2, NodeState::Down);
+    it.world.node_is(3, NodeState::Down);
+    it.run(8000);
+    assert_eq!(it.told(), ["node-lost n2 x1"]);
+    it.world.node_is(2, NodeState::Ready);
+    it.run(1);
+    assert_eq!(it.notifier().incidents, []);
+}
+
+#[test]
+fn a_node_that_comes_and_goes_is_told_once_an_hour() {
+    let mut it = Watched::new();
+    for _ in 0..70 {
+        for state in [NodeState::Down, NodeState::Ready] {
+            it.world.node_is(2, state);
+            it.run(30);
+        }
+    }
+    assert_eq!(it.seconds(), [3, 3603]);
+    assert_eq!(it.told(), ["node-lost n2 x1", "node-lost n2 x60"]);
+}
+
+#[test]
+fn failed_jobs_and_crash_loops_are_told() {
+    for (condition, expected) in [
+        (RestartCondition::None, "job-failed web x1"),
+        (RestartCondition::Any, "crash-loop web x1"),
+    ] {
+        let mut it = Watched::new();
+        let mut web = spec("web", 1);
+        web.task.restart.condition = Some(condition);
+        it.world.create(1, web);
+        for _ in 0..5 {
+            it.world.settle();
+            for task in it.world.members().iter().filter(|task| task.is_live()) {
+                it.world.report(&task.id, TaskState::Failed);
+            }
+            it.run(10);
+        }
+        assert_eq!(it.told(), [expected]);
+    }
+}
+
+#[test]
+fn a_certificate_is_told_once_the_authority_refuses_or_stays_away() {
+    for (refusals, interruptions, expected) in [(0, 2, 0), (0, 3, 1), (1, 0, 1)] {
+        let mut it = Watched::new();
+        let mut web = spec("web", 1);
+        web.ports = vec![ingress(443, 80)];
+        web.ports[0].options.tls = Some(PortTls {
+            names: vec!["shop.example.com".to_owned()],
+            raw: false,
+            secret: None,
+            secret_id: None,
+        });
+        it.world.create(1, web);
+        let certificate = Box::new(Certificate {
+            name: "shop.example.com".to_owned(),
+            failure: Some(AcmeFailure {
+                refusals,
+                interruptions,
+                ..AcmeFailure::default()
+            }),
+            ..Certificate::default()
+        });
+        let account = Version(0);
+        it.world.ok(Command::PutCertificate {
+            certificate,
+            account,
+        });
+        it.run(60);
+        assert_eq!(
+            it.told(),
+            vec!["certificate-failed shop.example.com x1"; expected]
+        );
+    }
+}
+
+#[test]
+fn attempts_are_bounded_even_if_each_leader_dies() {
+    for answer in [Some(Err("HTTP 500".to_owned())), None] {
+        let mut it = Watched::new();
+        it.answer = answer;
+        it.fail_backup("cluster");
+        it.run(8000);
+        let expected = [3, 13, 33, 73, 153, 313, 633, 1233, 1833, 2433, 3033, 3633];
+        assert_eq!(it.seconds(), expected);
+        assert_eq!(it.notifier().lost, 1);
+
+        it.answer = Some(Ok(()));
+        it.fail_backup("volume db");
+        it.run(10);
+        assert_eq!(it.posted[12].1.lost, 1);
+        assert_eq!((it.notifier().lost, &*it.notifier().error), (0, ""));
+    }
+}
+
+#[test]
+fn many_failures_share_few_messages_and_none_is_missing() {
+    let mut it = Watched::new();
+    for number in 0..100 {
+        it.fail_backup(&format!("volume v{number}"));
+        it.run(10);
+    }
+    it.run(300);
+    let expected = [3, 13, 23, 33, 43, 53, 63, 73, 83, 93, 303, 603, 903, 1203];
+    assert_eq!(it.seconds(), expected);
+    assert_eq!(it.told().len(), 100);
+}
+
+#[test]
+fn the_record_is_bounded_and_counts_what_does_not_fit() {
+    let mut it = Watched::new();
+    for number in 0..MAX_INCIDENTS + 5 {
+        it.fail_backup(&format!("volume v{number}"));
+    }
+    it.run(60);
+    let (_, message) = &it.posted[0];
+    assert_eq!((message.incidents.len(), message.lost), (MAX_INCIDENTS, 5));
+    assert_eq!(it.posted.len(), 1);
+}
+
+#[test]
+fn a_new_url_gets_what_waits_and_a_stale_leader_changes_nothing() {
+    let mut it = Watched::new();
+    it.answer = Some(Err("HTTP 404".to_owned()));
+    it.fail_backup("cluster");
+    it.run(100);
+    let stale = Box::new(it.notifier().clone());
+    assert_eq!(stale.error, "HTTP 404");
+    assert!(!format!("{stale:?}").contains("secret"));
+    it.answer = Some(Ok(()));
+    it.edit(|it, _, now| set_url(it, "https://example.com/other", now));
+    it.run(100);
+    assert_eq!(it.seconds(), [3, 13, 33, 73, 100]);
+
+    it.edit(|it, _, now| set_url(it, "", now));
+    assert!(it.world.try_one(Command::PutNotifier(stale)).is_err());
+    assert_eq!(it.world.state.notifier(), None);
+}

@@ -1,0 +1,110 @@
+//! The service `Notifications`, answered by the leader.
+
+use std::sync::Arc;
+
+use swarmlet_core::command::Command;
+use swarmlet_core::notifications;
+use swarmlet_core::schema::{self, Asked, Feature};
+use swarmlet_core::state::State;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::notifications_server::Notifications;
+use tonic::{Request, Response, Status};
+
+use super::{MAX_CONFLICTS, edit, name, webhook};
+use crate::propose::{self, Refused};
+use crate::raft::Raft;
+use crate::status;
+
+pub(crate) struct NotificationsService {
+    pub(crate) raft: Raft,
+    pub(crate) features: &'static [Feature],
+}
+
+impl NotificationsService {
+    async fn state(&self) -> Result<Arc<State>, Status> {
+        let state = self.raft.linearizable().await;
+        state.map_err(|error| status::of_read(&error))
+    }
+}
+
+#[tonic::async_trait]
+impl Notifications for NotificationsService {
+    async fn set_notify_url(
+        &self,
+        request: Request<v1::SetNotifyUrlRequest>,
+    ) -> Result<Response<v1::NotifierStatus>, Status> {
+        let url = match request.into_inner().url {
+            Some(url) => {
+                webhook::parse(&url.data).map_err(Status::invalid_argument)?;
+                String::from_utf8_lossy(&url.data).into_owned()
+            }
+            None => String::new(),
+        };
+        let mut conflicts = 0;
+        loop {
+            let state = self.state().await?;
+            let before = state.notifier().cloned().unwrap_or_default();
+            let mut notifier = before.clone();
+            notifications::set_url(&mut notifier, &url, self.raft.now());
+            if notifier == before {
+                return Ok(shown(&state));
+            }
+            let command = Command::PutNotifier(Box::new(notifier));
+            if state.notifier().is_none() {
+                schema::check(&state, self.features, Asked::Command(&command))
+                    .map_err(|error| status::of_feature(&error))?;
+            }
+            match propose::one(&self.raft, command).await {
+                Ok(_) => return Ok(shown(&self.raft.state())),
+                Err(Refused::OutOfSequence(_)) if conflicts < MAX_CONFLICTS => conflicts += 1,
+                Err(refused) => return Err(refused.into()),
+            }
+        }
+    }
+
+    async fn test_notifier(
+        &self,
+        _: Request<v1::NotifierRequest>,
+    ) -> Result<Response<v1::NotifierStatus>, Status> {
+        let state = self.state().await?;
+        let Some(url) = state.notifier().map(|notifier| &notifier.url) else {
+            return Err(Status::failed_precondition(
+                "notifications are off: set a URL with `swarmlet cluster update --notify URL`",
+            ));
+        };
+        let result = webhook::post(url, webhook::test_body(&name(&state))).await;
+        edit(&self.raft, |notifier, _| {
+            if notifier.url == *url {
+                notifications::tested(notifier, result.clone());
+            }
+        })
+        .await?;
+        result.map_err(|error| {
+            Status::failed_precondition(format!(
+                "the test message was not delivered: {error}; check the URL, and that the managers reach it"
+            ))
+        })?;
+        Ok(shown(&self.raft.state()))
+    }
+
+    async fn inspect_notifier(
+        &self,
+        _: Request<v1::NotifierRequest>,
+    ) -> Result<Response<v1::NotifierStatus>, Status> {
+        let state = self.state().await?;
+        Ok(shown(&state))
+    }
+}
+
+fn shown(state: &State) -> Response<v1::NotifierStatus> {
+    let status = state.notifier().map(|notifier| v1::NotifierStatus {
+        is_on: true,
+        error: notifier.error.clone(),
+        waiting: notifier
+            .incidents
+            .iter()
+            .fold(0, |sum: u32, it| sum.saturating_add(it.untold)),
+        lost: notifier.lost,
+    });
+    Response::new(status.unwrap_or_default())
+}
