@@ -13,6 +13,7 @@ use swarmlet_core::model::{
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
 use swarmlet_proto::v1;
+use swarmlet_proto::v1::backup_schedules_client::BackupSchedulesClient;
 use swarmlet_proto::v1::control_client::ControlClient;
 use swarmlet_proto::v1::events_client::EventsClient;
 use swarmlet_proto::v1::exec_client::ExecClient;
@@ -142,6 +143,12 @@ impl Client {
     /// Client for requests to the cluster.
     pub(crate) fn control(&self) -> ControlClient<Channel> {
         ControlClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_LIMIT_BYTES)
+    }
+
+    /// Client for scheduled backups.
+    pub(crate) fn backup_schedules(&self) -> BackupSchedulesClient<Channel> {
+        BackupSchedulesClient::new(self.channel.clone())
+            .max_decoding_message_size(ANSWER_LIMIT_BYTES)
     }
 
     /// Client for the events of the cluster.

@@ -20,7 +20,7 @@ const NETWORK: [&str; 6] = [
     "enable_ipv4",
     "enable_ipv6",
 ];
-const VOLUME: [&str; 1] = ["driver_opts"];
+const VOLUME: [&str; 2] = ["driver_opts", crate::backup::KEY];
 const FILE: [&str; 4] = ["file", "environment", "content", "template_driver"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -193,6 +193,7 @@ impl<'a> Definition<'a> {
         match field.name {
             "driver" => self.driver.name = field.text().unwrap_or_default().to_owned(),
             "driver_opts" => self.driver.options = field.map(),
+            crate::backup::KEY => {}
             _ => field.unknown(&[&COMMON[..], &VOLUME].concat()),
         }
     }

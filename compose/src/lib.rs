@@ -25,6 +25,7 @@
 //! Each key is translated, or reported with its position: as an error, or as a warning if the key can be ignored.
 //! `tests/corpus` contains a file for each case, with the expected result.
 
+mod backup;
 mod definitions;
 mod deploy;
 mod dotenv;

@@ -281,6 +281,10 @@ fn add(written: Written, taken: &BTreeSet<String>, item: &Item<'_>, draft: &mut 
                 options.volume.driver = volume.driver.clone();
                 options.volume.labels.extend(volume.labels.clone());
             }
+            draft
+                .spec
+                .labels
+                .extend(crate::backup::label(&volume.item, &volume.name));
             volume.name.clone()
         }
         MountKind::Tmpfs => String::new(),

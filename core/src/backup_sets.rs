@@ -64,6 +64,15 @@ pub enum NotFound {
 }
 
 impl Item {
+    /// The name of its volume, if it is the backup of one.
+    #[must_use]
+    pub fn volume(&self) -> Option<&str> {
+        match self {
+            Self::Volume(name) => Some(name),
+            Self::Marker | Self::Cluster => None,
+        }
+    }
+
     /// Its name within a set.
     #[must_use]
     pub fn name(&self) -> String {

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use crate::model::Restoration;
 use crate::model::{
-    AcmeAccount, Certificate, Cluster, ClusterSpec, DeploymentEnd, DeploymentId, FileId, FileKind,
-    FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec, NewDeployment, Node,
-    NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem, Problem, RestartHistory,
-    Role, ServiceId, ServiceSpec, StackChange, TaskId, TaskState, TaskStatus, Timestamp,
-    UpdateState, Version, VolumeCopy, VolumeReport,
+    AcmeAccount, BackupSchedule, Certificate, Cluster, ClusterSpec, DeploymentEnd, DeploymentId,
+    FileId, FileKind, FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec,
+    NewDeployment, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem,
+    Problem, RestartHistory, Role, ServiceId, ServiceSpec, StackChange, TaskId, TaskState,
+    TaskStatus, Timestamp, UpdateState, Version, VolumeCopy, VolumeReport,
 };
 
 /// The content of one log entry: commands that were collected for a few milliseconds, because writing one to disk
@@ -229,6 +229,14 @@ pub enum Command {
     RemoveVolume {
         /// The volume's name.
         name: String,
+    },
+
+    /// Replaces the settings and the progress of scheduled backups.
+    SetBackupSchedule {
+        /// The version that the proposer saw; zero if there was no schedule.
+        expected: Version,
+        /// `None` ends scheduled backups.
+        schedule: Option<Box<BackupSchedule>>,
     },
 
     /// Sets the account, and ends all orders and pauses. Its version is the one that the proposer saw; zero if there

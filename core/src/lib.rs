@@ -26,6 +26,7 @@
 //! - [`files`] removes old versions of secrets and configs.
 //! - [`certificates`] decides when to order and to renew the certificates of published names.
 //! - [`notifications`] decides which failures the leader posts to the user's URL, and when.
+//! - [`backup_schedule`] decides when to make a backup, and [`backup_sets`] which ones stay.
 //! - [`rejoin`] removes the old entries of machines that joined again.
 //! - [`endpoints`] derives the routing table for published ports.
 //!
@@ -54,6 +55,7 @@ extern crate self as swarmlet_core;
 pub mod admission;
 pub mod apply;
 pub mod autoscale;
+pub mod backup_schedule;
 pub mod backup_sets;
 pub mod certificates;
 pub mod changed;

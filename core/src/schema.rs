@@ -87,6 +87,11 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::PutNotifier(_))),
     },
+    Feature {
+        name: "a schedule of backups",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
+    },
     ORIGINS,
     Feature {
         name: "reports of volumes",

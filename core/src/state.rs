@@ -13,9 +13,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use crate::model::{
-    AcmeAccount, Certificate, Cluster, Deployment, DeploymentId, FileId, FileKind, Leader, Network,
-    NetworkId, Node, NodeId, NodeVolumes, Role, Service, ServiceAddress, ServiceId, Staged,
-    StoredFile, Task, TaskId, Timestamp, Version, Volume,
+    AcmeAccount, BackupSchedule, Certificate, Cluster, Deployment, DeploymentId, FileId, FileKind,
+    Leader, Network, NetworkId, Node, NodeId, NodeVolumes, Role, Service, ServiceAddress,
+    ServiceId, Staged, StoredFile, Task, TaskId, Timestamp, Version, Volume,
 };
 
 pub(crate) use load::{Load, host_ports};
@@ -42,6 +42,7 @@ pub struct State {
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By name.
     pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,
+    pub(crate) backup_schedule: Option<Arc<BackupSchedule>>,
     pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
     pub(crate) deployments: BTreeMap<DeploymentId, Arc<Deployment>>,
     pub(crate) staged: BTreeMap<DeploymentId, Arc<Staged>>,
@@ -134,6 +135,19 @@ impl State {
             .map(|one| (one.name.clone(), Arc::new(one)))
             .collect();
         self
+    }
+
+    /// Adds the schedule of backups of a snapshot.
+    #[must_use]
+    pub fn with_backup_schedule(mut self, schedule: Option<BackupSchedule>) -> Self {
+        self.backup_schedule = schedule.map(Arc::new);
+        self
+    }
+
+    /// The settings and the progress of scheduled backups; `None` without a destination.
+    #[must_use]
+    pub fn backup_schedule(&self) -> Option<&BackupSchedule> {
+        self.backup_schedule.as_deref()
     }
 
     /// Sets the leader, for a state that was built by [`restore`](Self::restore).

@@ -35,7 +35,23 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 58] = [
+const RULES: [(&str, Callers); 62] = [
+    (
+        "/swarmlet.v1.BackupSchedules/ConfigureBackups",
+        Callers::Managers,
+    ),
+    (
+        "/swarmlet.v1.BackupSchedules/InspectBackups",
+        Callers::Managers,
+    ),
+    (
+        "/swarmlet.v1.BackupSchedules/ListBackups",
+        Callers::Managers,
+    ),
+    (
+        "/swarmlet.v1.BackupSchedules/RequestBackup",
+        Callers::Managers,
+    ),
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),

@@ -53,7 +53,8 @@ const LEADERLESS_WAIT: Duration = Duration::from_millis(100);
 
 /// Read-only calls. Without a leader, this manager answers them from its own replica, and marks the answer as
 /// possibly stale.
-const READS: [&str; 7] = [
+const READS: [&str; 8] = [
+    "/swarmlet.v1.BackupSchedules/InspectBackups",
     "/swarmlet.v1.Control/InspectCluster",
     "/swarmlet.v1.Control/ListCertificates",
     "/swarmlet.v1.Control/ListDeployments",
@@ -80,7 +81,8 @@ const VOTER_WAIT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Services that only the leader answers.
-const LEADER_ONLY: [&str; 6] = [
+const LEADER_ONLY: [&str; 7] = [
+    "/swarmlet.v1.BackupSchedules/",
     "/swarmlet.v1.Ca/",
     "/swarmlet.v1.Control/",
     "/swarmlet.v1.Notices/",

@@ -56,6 +56,7 @@ mod recovery;
 mod request;
 mod revocation;
 mod roles;
+mod scheduled;
 mod speaker;
 mod status;
 mod tickets;

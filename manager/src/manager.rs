@@ -15,6 +15,7 @@ use swarmlet_core::schema::{self, Feature};
 use swarmlet_core::state::State;
 use swarmlet_proto::REQUEST_LIMIT_BYTES;
 use swarmlet_proto::transport::IdentityStore;
+use swarmlet_proto::v1::backup_schedules_server::BackupSchedulesServer;
 use swarmlet_proto::v1::ca_server::CaServer;
 use swarmlet_proto::v1::control_server::ControlServer;
 use swarmlet_proto::v1::dispatcher_server::DispatcherServer;
@@ -45,6 +46,7 @@ use crate::notifier::{self, NotificationsService};
 use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
+use crate::scheduled::ScheduleService;
 use crate::{acme, autoscaler, aws, consistency, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
@@ -226,6 +228,9 @@ impl Manager {
         };
         let routes = Routes::new(inner.raft.service())
             .add_service(self.peer_server())
+            .add_service(BackupSchedulesServer::new(ScheduleService(
+                inner.raft.clone(),
+            )))
             .add_service(DispatcherServer::new(dispatcher))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
             .add_service(self.notifications_server())
@@ -254,6 +259,9 @@ impl Manager {
     #[must_use]
     pub fn local_routes(&self) -> Routes {
         Routes::new(self.control_server())
+            .add_service(BackupSchedulesServer::new(ScheduleService(
+                self.inner.raft.clone(),
+            )))
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))

@@ -3,6 +3,7 @@
 //! Encoding cannot fail. Decoding refuses every value that the model cannot represent, and names the field.
 //! Nothing that a peer or a disk sends causes a panic or silently becomes a default.
 
+mod backup_schedule;
 mod certificate;
 mod check;
 mod cluster;

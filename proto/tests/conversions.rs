@@ -54,6 +54,7 @@ const fn variants() -> usize {
             | Command::RemoveVolumeCopy(_)
             | Command::RemoveVolume { .. }
             | Command::PutNotifier(_)
+            | Command::SetBackupSchedule { .. }
             | Command::SetAcmeAccount(_)
             | Command::PutCertificate { .. }
             | Command::CreateService { .. }
@@ -85,7 +86,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    56
+    57
 }
 
 #[test]
@@ -101,6 +102,12 @@ fn every_command_has_a_strategy() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn snapshots_have_the_schedule_of_backups(schedule in arbitrary::backup_schedule::schedule()) {
+        let state = State::default().with_backup_schedule(schedule);
+        prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
+    }
 
     #[test]
     fn log_entries_read_back(proposal in arbitrary::commands::proposal()) {

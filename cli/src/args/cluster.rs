@@ -1,11 +1,16 @@
 //! `cluster` and `join-token`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand, ValueEnum};
 use swarmlet_core::model::{Cidr, Role};
 
 /// `swarmlet cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    /// List backups, or make a scheduled one now
+    #[command(subcommand)]
+    Backups(super::BackupsCommand),
     /// Show the settings as JSON
     Inspect,
     /// Change settings
@@ -31,6 +36,15 @@ pub(crate) struct ClusterUpdateArgs {
     /// Post a test message, and show the result
     #[arg(long)]
     pub(crate) notify_test: bool,
+    /// Back up the cluster and its marked volumes to s3://BUCKET/PREFIX or a directory on the managers; none to stop
+    #[arg(long, value_name = "DESTINATION")]
+    pub(crate) backup_to: Option<String>,
+    /// Time between two scheduled backups; 24h at first
+    #[arg(long, value_name = "DURATION", value_parser = crate::values::duration)]
+    pub(crate) backup_interval: Option<Duration>,
+    /// Number of complete scheduled backups to keep; 7 at first
+    #[arg(long, value_name = "N")]
+    pub(crate) backup_keep: Option<u32>,
     /// Let EC2 instances with this IAM role join, and become managers
     #[arg(long, value_name = "NAME")]
     pub(crate) manager_role_add: Vec<String>,

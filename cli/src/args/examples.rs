@@ -21,6 +21,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("context show", ""),
     ("context use", "ssh://admin@host1 ssh://admin@host2"),
     ("context rm", ""),
+    ("cluster backups ls", ""),
+    ("cluster backups run", ""),
     ("cluster inspect", ""),
     ("cluster update", "--managers 3"),
     ("node ls", "--filter role=manager"),

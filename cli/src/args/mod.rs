@@ -3,6 +3,7 @@
 //! Each group of commands has a file. Nothing here calls the cluster. [`crate::values`]
 //! parses the values of flags, and [`crate::commands`] implements the commands.
 
+mod backup_schedule;
 mod certificate;
 mod cluster;
 mod engine;
@@ -38,8 +39,9 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::remote::{SocketFrom, SshHost, Target};
 
+pub(crate) use backup_schedule::BackupsCommand;
 pub(crate) use certificate::{AuthorityArgs, CertificateCommand, RenewArgs};
-pub(crate) use cluster::{ClusterCommand, JoinTokenArgs, RoleArg};
+pub(crate) use cluster::{ClusterCommand, ClusterUpdateArgs, JoinTokenArgs, RoleArg};
 pub(crate) use engine::{EngineEditFlags, EngineFlags, NewEngineFlags};
 pub(crate) use events::EventsArgs;
 pub(crate) use examples::with_examples;

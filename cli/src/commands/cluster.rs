@@ -5,6 +5,7 @@ use serde::Serialize;
 use swarmlet_core::model::{ClusterSpec, Role, Timestamp};
 use swarmlet_proto::v1;
 
+use super::backup_schedule;
 use crate::args::{ClusterCommand, Format, InfoArgs, JoinTokenArgs};
 use crate::client::{Client, call, missing, read};
 use crate::output::{Row, Style, list, print};
@@ -14,6 +15,9 @@ use crate::output::{Row, Style, list, print};
 /// # Errors
 /// An error for the user.
 pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> {
+    if let ClusterCommand::Backups(command) = command {
+        return backup_schedule::run(command, client).await;
+    }
     let ClusterCommand::Update(args) = command else {
         let found = call(
             client
@@ -23,9 +27,11 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         .await?;
         let spec: ClusterSpec = read(found.spec.ok_or_else(|| missing("settings"))?)?;
         let created = Timestamp(found.created_at_ms);
-        let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Spec": spec});
+        let backups = backup_schedule::inspect(client).await?.map(|it| it.0);
+        let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Spec": spec, "Backups": backups});
         return Ok(print(&format!("{shown:#}\n"))?);
     };
+    backup_schedule::configure(&args, client).await?;
     let request = v1::UpdateClusterRequest {
         expected: 0,
         managers: args.managers,

@@ -2,6 +2,7 @@
 //! prints the result.
 
 pub(crate) mod backup_key;
+pub(crate) mod backup_schedule;
 pub(crate) mod certificate;
 mod change_node;
 pub(crate) mod cluster;

@@ -238,7 +238,7 @@ fn since(then_ms: u64, now: Timestamp) -> String {
 }
 
 /// At most three digits, in powers of 1000, like Docker.
-fn bytes(count: u64) -> String {
+pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let mut unit = 0;
     let mut scale: u64 = 1;

@@ -8,6 +8,7 @@
 //! and a message by [`crate::message`]. [`print`] escapes the rest, but cannot know which newlines are meant.
 
 mod ago;
+mod backup_set;
 mod balancer;
 mod certificate;
 mod columns;
@@ -35,7 +36,8 @@ use swarmlet_core::model::{ImageReference, printable, printable_lines};
 use crate::args::{Format, ListFlags};
 
 pub(crate) use ago::ago;
-pub(crate) use balancer::{balancers, balancers_json, short_time};
+pub(crate) use backup_set::BackupRow;
+pub(crate) use balancer::{balancers, balancers_json, bytes, short_time};
 pub(crate) use certificate::{CertificateRow, certificate_rows, urls};
 pub(crate) use columns::columns;
 pub(crate) use event::{event_json, event_line};

@@ -11,6 +11,7 @@
 //! A command that changes nothing succeeds without a changed object and a new version, so that repeated reports cost
 //! nothing.
 
+mod backup_schedule;
 mod certificate;
 mod cluster;
 mod deployment;
@@ -140,6 +141,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::RemoveVolumeCopy(copy) => volume_report::remove(state, change, copy),
         Command::RemoveVolume { name } => volume::remove(state, name),
 
+        Command::SetBackupSchedule { expected, schedule } => {
+            backup_schedule::set(state, change, *expected, schedule.as_deref())
+        }
         Command::SetAcmeAccount(account) => certificate::set_account(state, change, account),
         Command::PutCertificate {
             certificate,

@@ -5,6 +5,8 @@
 //! (`PascalCase`) for `inspect` and `--format json`.
 
 mod autoscale;
+mod backup_mark;
+mod backup_schedule;
 mod certificate;
 mod check;
 mod cidr;
@@ -55,6 +57,8 @@ mod volume;
 mod volume_report;
 
 pub use autoscale::{Autoscale, Scaling};
+pub use backup_mark::{BACKUP_LABEL, BackupMethod};
+pub use backup_schedule::{BackupFailure, BackupSchedule, GoodBackup};
 pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };

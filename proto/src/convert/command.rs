@@ -117,6 +117,12 @@ impl From<&Command> for v1::Command {
                 spec: Some(spec.into()),
             }),
             Command::PutNotifier(new) => Kind::PutNotifier(new.as_ref().into()),
+            Command::SetBackupSchedule { expected, schedule } => {
+                Kind::SetBackupSchedule(v1::SetBackupSchedule {
+                    expected: expected.0,
+                    schedule: schedule.as_deref().map(Into::into),
+                })
+            }
             Command::SetAcmeAccount(account) => Kind::SetAcmeAccount(account.as_ref().into()),
             Command::PutCertificate {
                 certificate,
@@ -353,6 +359,10 @@ impl TryFrom<Kind> for Command {
                 spec: required("spec", m.spec)?,
             },
             Kind::PutNotifier(m) => Self::PutNotifier(Box::new(m.try_into()?)),
+            Kind::SetBackupSchedule(m) => Self::SetBackupSchedule {
+                expected: Version(m.expected),
+                schedule: optional("schedule", m.schedule)?.map(Box::new),
+            },
             Kind::SetAcmeAccount(m) => Self::SetAcmeAccount(Box::new(m.try_into()?)),
             Kind::PutCertificate(m) => Self::PutCertificate {
                 certificate: Box::new(required("certificate", m.certificate)?),

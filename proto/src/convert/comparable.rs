@@ -35,6 +35,8 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[120]),
     // tasks.private_ports. It has no feature: `apply` sets it only once schema 2 is in use.
     (2, &[5, 120]),
+    // backup_schedule
+    (2, &[160]),
     // tasks.networks.mtu
     (2, &[5, 400, 6]),
     // nodes.problems.impaired

@@ -31,6 +31,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         time_ms: state.time().0,
         notifier: state.notifier().map(Into::into),
         leader: state.leader().map(Into::into),
+        backup_schedule: state.backup_schedule().map(Into::into),
         acme_account: state.acme_account().map(Into::into),
         certificates: state.certificates().map(Into::into).collect(),
         deployments: state.deployments().map(Into::into).collect(),
@@ -82,6 +83,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let state = state.with_files(files).with_volumes(volumes).led_by(leader);
     let state = state.with_node_volumes(node_volumes);
     let state = state.with_notifier(optional("notifier", snapshot.notifier)?);
+    let state = state.with_backup_schedule(optional("backup_schedule", snapshot.backup_schedule)?);
     let account = optional("acme_account", snapshot.acme_account)?;
     let state = state.with_certificates(account, certificates);
     let state = state.with_deployments(deployments, staged);

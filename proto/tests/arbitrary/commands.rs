@@ -15,6 +15,7 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
     all.extend(restoration::commands());
     all.extend(volume_commands());
     all.extend(service_commands());
+    all.push(backup_schedule::command());
     all.extend(task_commands());
     all.extend(lifecycle::commands());
     all.extend(deployment::commands());

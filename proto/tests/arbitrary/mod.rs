@@ -1,5 +1,6 @@
 //! Random values of every type of the model, with independent fields.
 
+pub(crate) mod backup_schedule;
 mod check;
 pub(crate) mod commands;
 pub(crate) mod deployment;

@@ -6,6 +6,7 @@
 //! the connection to a cluster that the host is about to join.
 
 mod aws;
+mod backups;
 mod engine;
 mod host;
 mod joining;

@@ -161,6 +161,12 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             Ok(Ok(nodes)) => {
                 let found = cluster(&nodes, &mut known);
                 findings.extend(found.into_iter().map(Finding::elsewhere));
+                findings.extend(
+                    super::backups::look(client)
+                        .await
+                        .into_iter()
+                        .map(Finding::elsewhere),
+                );
                 closed = closed_ports(client, &nodes).await;
                 closed.extend(super::private::look(client, &nodes).await);
                 findings.extend(super::notifications::look(client).await);

@@ -1,0 +1,145 @@
+//! `cluster backups`, and the flags `--backup-*` of `cluster update`.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use swarmlet_core::backup_sets::set_location;
+use swarmlet_core::model::{BackupSchedule, ClusterId, Timestamp};
+use swarmlet_proto::v1;
+
+use super::backup_key;
+use crate::args::{BackupsCommand, ClusterUpdateArgs};
+use crate::client::{Client, ClientError, call, read, repeat};
+use crate::output::{BackupRow, Style, bytes, counted, list, print};
+use crate::values::shown_duration;
+
+/// How often `run` asks for the result.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Lists backup sets, or makes one.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn run(command: BackupsCommand, client: &Client) -> Result<()> {
+    match command {
+        BackupsCommand::Ls(args) => {
+            let location = args.location.map(|it| it.to_string()).unwrap_or_default();
+            let request = v1::ListBackupsRequest { location };
+            let answer = call(client.backup_schedules().list_backups(request)).await?;
+            let rows: Vec<BackupRow> = answer.sets.into_iter().map(Into::into).collect();
+            Ok(print(&list(&rows, Style::of(&args.printed))?)?)
+        }
+        BackupsCommand::Run(args) => {
+            let request = v1::RequestBackupRequest {};
+            let answer = call(client.backup_schedules().request_backup(request)).await?;
+            match args.detach {
+                true => Ok(print("Backup requested.\n")?),
+                false => wait(client, Timestamp(answer.set_ms)).await,
+            }
+        }
+    }
+}
+
+/// Changes the schedule, if a flag asks for it.
+///
+/// # Errors
+/// A value is invalid, or the leader cannot use the destination.
+pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Result<()> {
+    let request = v1::ConfigureBackupsRequest {
+        destination: args.backup_to.as_deref().map(|text| match text {
+            "none" => String::new(),
+            text => text.to_owned(),
+        }),
+        interval_ns: args
+            .backup_interval
+            .map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX)),
+        keep: args.backup_keep,
+    };
+    if request == v1::ConfigureBackupsRequest::default() {
+        return Ok(());
+    }
+    // An unset variable in a script must not end the backups.
+    if args.backup_to.as_deref() == Some("") {
+        bail!(
+            "--backup-to is empty: give s3://BUCKET/PREFIX or a directory, or none to end scheduled backups"
+        );
+    }
+    let answer = call(client.backup_schedules().configure_backups(request)).await?;
+    let Some(schedule) = answer.schedule else {
+        eprintln!("Scheduled backups are off. Existing backups stay.");
+        return Ok(());
+    };
+    let schedule: BackupSchedule = read(schedule)?;
+    eprintln!(
+        "The leader backs up the cluster and {} to {} every {}, and keeps {}.",
+        counted(answer.marked.len(), "marked volume"),
+        schedule.destination,
+        shown_duration(schedule.interval),
+        counted(schedule.keep as usize, "set"),
+    );
+    if !answer.unmarked.is_empty() {
+        eprintln!(
+            "WARNING: these volumes are not backed up: {}. Add `x-backup: true` to a volume in its Compose file, or the \
+             label swarmlet.backup.VOLUME=files to its service.",
+            answer.unmarked.join(", ")
+        );
+    }
+    if !schedule.destination.is_bucket() {
+        eprintln!(
+            "WARNING: the directory is on the manager that leads at the time. Mount the same network file system there on \
+             every manager, or the backups are lost with that host."
+        );
+    }
+    backup_key::tell_once(client).await;
+    Ok(())
+}
+
+/// The schedule, and the time by the cluster's clock. `None` also if the cluster is too old to have one.
+pub(crate) async fn inspect(
+    client: &Client,
+) -> Result<Option<(BackupSchedule, Timestamp)>, ClientError> {
+    let answer = match call(
+        client
+            .backup_schedules()
+            .inspect_backups(v1::InspectBackupsRequest {}),
+    )
+    .await
+    {
+        Err(ClientError::Unsupported(_)) => return Ok(None),
+        answer => answer?,
+    };
+    let schedule = answer.schedule.map(read::<_, BackupSchedule>).transpose()?;
+    Ok(schedule.map(|schedule| (schedule, Timestamp(answer.now_ms))))
+}
+
+async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
+    let cluster = call(
+        client
+            .control()
+            .inspect_cluster(v1::InspectClusterRequest {}),
+    )
+    .await?;
+    let cluster = ClusterId::parse(&cluster.id)?;
+    loop {
+        let found = repeat(async || inspect(client).await).await?;
+        let (schedule, _) =
+            found.context("scheduled backups were turned off before the backup was complete")?;
+        let good = schedule.last_good.filter(|good| good.set >= wanted);
+        let failure = schedule
+            .last_failure
+            .filter(|it| it.set >= wanted && schedule.failures > 0);
+        if let Some(good) = &good {
+            print(&format!(
+                "Backed up the cluster and {} to {} ({}).\n",
+                counted(good.volumes as usize, "volume"),
+                set_location(&schedule.destination, &cluster, good.set),
+                bytes(good.bytes)
+            ))?;
+        }
+        match (failure, good) {
+            (Some(failure), _) => bail!("{}", failure.reason),
+            (None, Some(_)) => return Ok(()),
+            (None, None) => tokio::time::sleep(POLL).await,
+        }
+    }
+}

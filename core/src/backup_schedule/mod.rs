@@ -1,0 +1,284 @@
+//! Decides when the leader makes a backup set, and of which volumes.
+//!
+//! ```text
+//! due ─▶ begin ─▶ marker ─▶ each marked volume ─▶ the cluster ─▶ list, remove old sets ─▶ succeed
+//!        (log)      └──────────────┴── failure ────────┴─▶ fail (log) ─▶ pause ─▶ continue the same set      (log)
+//! ```
+//!
+//! The state says which set is open, and the destination says which of its objects exist. An attempt stores only the
+//! missing ones. [`backup_sets`](crate::backup_sets) has the names, and `manager/src/scheduled` carries attempts out.
+//!
+//! # Invariants
+//!
+//! - [`due`] reads only the state and the time. A new leader therefore neither skips nor repeats a set.
+//! - A volume's tasks stop for one successful copy per set, however often other parts of the set fail.
+//! - The cluster's backup is written last, and only if every marked volume is in the set.
+//! - Sets are removed only after the destination has listed a newer one as complete.
+//!
+//! # Failures
+//!
+//! | event | effect |
+//! |---|---|
+//! | the leader dies or is replaced | the next leader discards unfinished uploads, and continues the set |
+//! | the destination fails, or a permission is missing | the attempt fails before a task stops |
+//! | a volume's node is down, or its dump fails | the other volumes are stored; the set stays incomplete |
+//! | attempts keep failing | pauses double up to the interval; no set is removed; `doctor` and a notification say so |
+//! | a set takes longer than the interval | the next one waits for half an interval, so that tasks run in between |
+//! | all managers were off for several intervals | one set is made |
+//! | the destination is changed or removed | the attempt ends; the old destination is not touched again |
+//! | the cluster is restored on a new host | nothing is due until its volumes have returned |
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::command::Command;
+use crate::model::{
+    BackupFailure, BackupMethod, BackupSchedule, GoodBackup, InvalidSpec, Location, Part,
+    Placeholder, Service, Timestamp, Version, cut, template,
+};
+use crate::state::State;
+
+/// The settings of a user who names only the destination: the days of one week.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const DEFAULT_KEEP: u32 = 7;
+
+/// Each set may stop tasks for some seconds.
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A longer interval is probably a typing error.
+const MAX_INTERVAL: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Each attempt lists all sets.
+const MAX_KEEP: u32 = 1000;
+
+/// The pause after the first failure. A host reboots in less time.
+const FIRST_PAUSE: Duration = Duration::from_secs(300);
+
+/// Every manager stores the reason. It has room for the errors of a few volumes.
+const MAX_REASON_BYTES: usize = 2000;
+
+/// What the leader does now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Due {
+    /// Record that a new set is open, with [`BackupSchedule::begin`].
+    Begin,
+    /// Store what the set of this time lacks.
+    Continue(Timestamp),
+}
+
+/// The settings that a user gives. The others stay.
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    /// See [`BackupSchedule::destination`].
+    pub destination: Option<Location>,
+    /// See [`BackupSchedule::interval`].
+    pub interval: Option<Duration>,
+    /// See [`BackupSchedule::keep`].
+    pub keep: Option<u32>,
+}
+
+/// What is due, for a leader that is not in the middle of an attempt.
+#[must_use]
+pub fn due(state: &State, now: Timestamp) -> Option<Due> {
+    let schedule = state.backup_schedule()?;
+    if state.cluster()?.returning.is_some() {
+        return None;
+    }
+    if schedule.requested.is_some() || now >= schedule.next_set() {
+        return Some(Due::Begin);
+    }
+    let open = schedule.open?;
+    let failure = schedule.last_failure.as_ref().filter(|it| it.set == open);
+    let factor = 2_u32.saturating_pow(schedule.failures.saturating_sub(1));
+    let pause = FIRST_PAUSE.saturating_mul(factor);
+    let is_ready = failure.is_none_or(|failure| now >= failure.at.after(pause));
+    is_ready.then_some(Due::Continue(open))
+}
+
+/// The volumes of the next set, by name. A volume without a record has no data yet. If services disagree, a dump wins,
+/// because it stops no task.
+#[must_use]
+pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
+    let mut marked = BTreeMap::new();
+    for service in state.services().filter(|service| !service.removing) {
+        for (source, method) in service.spec.backup_marks() {
+            for volume in state
+                .volumes()
+                .filter(|it| is_named(service, source, &it.name))
+            {
+                let known = marked
+                    .entry(volume.name.clone())
+                    .or_insert(BackupMethod::Files);
+                *known = method.clone().max(known.clone());
+            }
+        }
+    }
+    marked
+}
+
+/// Whether a mount's source gives this name in some slot.
+fn is_named(service: &Service, source: &str, name: &str) -> bool {
+    let Ok(parts) = template(source) else {
+        return false;
+    };
+    let mut rest = Some(name);
+    for part in parts {
+        rest = rest.and_then(|rest| match part {
+            Part::Text(text) => rest.strip_prefix(&*text),
+            Part::Placeholder(Placeholder::ServiceId) => rest.strip_prefix(service.id.as_str()),
+            Part::Placeholder(Placeholder::ServiceName) => {
+                rest.strip_prefix(service.spec.name.as_str())
+            }
+            Part::Placeholder(Placeholder::TaskSlot) => {
+                let after = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+                (after.len() < rest.len()).then_some(after)
+            }
+            Part::Placeholder(_) => None,
+        });
+    }
+    rest == Some("")
+}
+
+/// The command that replaces the schedule of `state`.
+#[must_use]
+pub fn command(state: &State, schedule: Option<BackupSchedule>) -> Command {
+    Command::SetBackupSchedule {
+        expected: state.backup_schedule().map_or(Version(0), |it| it.version),
+        schedule: schedule.map(Box::new),
+    }
+}
+
+/// The schedule with a user's settings. Another destination starts without a history, so that a set is due at once.
+///
+/// # Errors
+/// A value is out of range, or there is no destination.
+pub fn configured(
+    known: Option<&BackupSchedule>,
+    given: &Settings,
+    now: Timestamp,
+) -> Result<BackupSchedule, InvalidSpec> {
+    let invalid = |text: String| Err(InvalidSpec(text));
+    let Some(destination) = given
+        .destination
+        .as_ref()
+        .or(known.map(|it| &it.destination))
+    else {
+        return invalid(
+            "backups have no destination yet: add --backup-to s3://BUCKET/PREFIX".to_owned(),
+        );
+    };
+    if !destination.is_bucket() && !destination.name().starts_with('/') {
+        return invalid(format!(
+            "invalid destination {destination}: expected s3://BUCKET/PREFIX, or the absolute path of a directory on the managers"
+        ));
+    }
+    if crate::backup_sets::names_object(destination) {
+        return invalid(format!(
+            "invalid destination {destination}: it names one backup; choose a prefix"
+        ));
+    }
+    let interval = given
+        .interval
+        .or(known.map(|it| it.interval))
+        .unwrap_or(DEFAULT_INTERVAL);
+    if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&interval) {
+        return invalid(format!(
+            "invalid backup interval {interval:?}: expected 1m to 365d"
+        ));
+    }
+    let keep = given
+        .keep
+        .or(known.map(|it| it.keep))
+        .unwrap_or(DEFAULT_KEEP);
+    if !(1..=MAX_KEEP).contains(&keep) {
+        return invalid(format!(
+            "invalid number of backups to keep {keep}: expected 1 to {MAX_KEEP}"
+        ));
+    }
+    Ok(
+        match known.filter(|known| known.destination == *destination) {
+            Some(known) => BackupSchedule {
+                interval,
+                keep,
+                ..known.clone()
+            },
+            None => BackupSchedule {
+                version: Version(0),
+                destination: destination.clone(),
+                interval,
+                keep,
+                since: now,
+                requested: None,
+                open: None,
+                last_good: None,
+                last_failure: None,
+                failures: 0,
+            },
+        },
+    )
+}
+
+impl BackupSchedule {
+    /// When the next set begins, unless a user asks for one earlier.
+    #[must_use]
+    pub fn next_set(&self) -> Timestamp {
+        match (self.open, &self.last_good) {
+            (Some(open), _) => {
+                let failure = self.last_failure.as_ref().filter(|it| it.set == open);
+                let ended = failure.map_or(open, |failure| failure.at);
+                // A late attempt of a set must not delay the next set by much.
+                open.after(self.interval)
+                    .max(ended.after(FIRST_PAUSE.min(self.interval / 2)))
+            }
+            (None, Some(good)) => good
+                .set
+                .after(self.interval)
+                .max(good.at.after(self.interval / 2)),
+            (None, None) => self.since,
+        }
+    }
+
+    /// Whether a whole set is missing: the newest complete one is older than two intervals.
+    #[must_use]
+    pub fn is_overdue(&self, now: Timestamp) -> bool {
+        let newest = self.last_good.as_ref().map_or(self.since, |good| good.set);
+        now.since(newest) > self.interval.saturating_mul(2)
+    }
+
+    /// Asks for a set now. The set that fulfils the request has the returned time, or a later one.
+    pub fn request(&mut self, now: Timestamp) -> Timestamp {
+        let unused = self.unused_time(now);
+        *self.requested.get_or_insert(unused)
+    }
+
+    /// Opens a new set, and gives an open one up.
+    pub fn begin(&mut self, now: Timestamp) {
+        let requested = self.requested.take().unwrap_or_default();
+        self.open = Some(self.unused_time(now).max(requested));
+    }
+
+    /// Records that the open set is complete.
+    pub fn succeed(&mut self, good: GoodBackup) {
+        (self.open, self.last_good, self.failures) = (None, Some(good), 0);
+    }
+
+    /// Records a failed attempt.
+    pub fn fail(&mut self, set: Timestamp, reason: &str, now: Timestamp) {
+        self.failures = self.failures.saturating_add(1);
+        self.last_failure = Some(BackupFailure {
+            set,
+            at: now,
+            reason: cut(reason.replace(char::is_control, " "), MAX_REASON_BYTES),
+        });
+    }
+
+    /// The names of sets have whole seconds.
+    fn unused_time(&self, now: Timestamp) -> Timestamp {
+        let latest = self.open.or(self.last_good.as_ref().map(|good| good.set));
+        let after_latest = latest.map(|latest| latest.after(Duration::from_secs(1)));
+        Timestamp(now.0 / 1000 * 1000).max(after_latest.unwrap_or_default())
+    }
+}

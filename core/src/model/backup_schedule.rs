@@ -1,0 +1,64 @@
+//! Where and how often the leader makes backups, and how the last ones ended.
+//! [`backup_schedule`](crate::backup_schedule) has the design.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::location::Location;
+use super::time::{Timestamp, Version, nanoseconds};
+
+/// The settings and the progress of scheduled backups. A set is named by the time at which it was begun.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupSchedule {
+    /// Index of the last change.
+    #[serde(skip)]
+    pub version: Version,
+    /// The prefix or the directory above all sets.
+    pub destination: Location,
+    /// The time from the beginning of one set to the beginning of the next.
+    #[serde(serialize_with = "nanoseconds")]
+    pub interval: Duration,
+    /// The number of complete sets that stay.
+    pub keep: u32,
+    /// When the destination was set.
+    pub since: Timestamp,
+    /// A user has asked for a set of this time or later, which has not begun yet.
+    #[serde(skip)]
+    pub requested: Option<Timestamp>,
+    /// The set that was begun and is not complete.
+    pub open: Option<Timestamp>,
+    /// The newest complete set at this destination.
+    pub last_good: Option<GoodBackup>,
+    /// It stays after a later success.
+    pub last_failure: Option<BackupFailure>,
+    /// The number of attempts that have failed since the last success.
+    pub failures: u32,
+}
+
+/// A complete set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct GoodBackup {
+    /// When it was begun.
+    pub set: Timestamp,
+    /// When it was completed.
+    pub at: Timestamp,
+    /// The size of all its objects.
+    pub bytes: u64,
+    /// The number of its volumes.
+    pub volumes: u32,
+}
+
+/// An attempt that did not complete its set, or could not remove old ones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupFailure {
+    /// When the set was begun.
+    pub set: Timestamp,
+    /// When the attempt ended.
+    pub at: Timestamp,
+    /// What failed, and what to do.
+    pub reason: String,
+}

@@ -1,0 +1,188 @@
+//! The service `BackupSchedules`, answered by the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarmlet_aws::store::{Store, StoreError};
+use swarmlet_core::backup_schedule::{self, Settings};
+use swarmlet_core::backup_sets::{BackupSet, Item};
+use swarmlet_core::model::{BackupSchedule, Location, Timestamp};
+use swarmlet_core::schema::{self, Asked, FEATURES};
+use swarmlet_core::state::State;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::backup_schedules_server::BackupSchedules;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+
+use super::record::change;
+use crate::raft::Raft;
+use crate::status;
+
+/// A manager that forwards a call waits 10 s for the answer.
+const STORE_DEADLINE: Duration = Duration::from_secs(8);
+
+const NO_SCHEDULE: &str =
+    "there are no scheduled backups: run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`";
+
+pub(crate) struct ScheduleService(pub(crate) Raft);
+
+#[tonic::async_trait]
+impl BackupSchedules for ScheduleService {
+    async fn configure_backups(
+        &self,
+        request: Request<v1::ConfigureBackupsRequest>,
+    ) -> Result<Response<v1::BackupScheduleResponse>, Status> {
+        let (request, state) = (request.into_inner(), self.state().await?);
+        if request.destination.as_deref() == Some("") {
+            if request.interval_ns.is_some() || request.keep.is_some() {
+                return Err(Status::invalid_argument(
+                    "--backup-to none ends scheduled backups: leave out the other --backup flags",
+                ));
+            }
+            change(&self.0, |_| Ok(None)).await?;
+            return Ok(self.shown());
+        }
+        let settings = Settings {
+            destination: request.destination.as_deref().map(location).transpose()?,
+            interval: request.interval_ns.map(Duration::from_nanos),
+            keep: request.keep,
+        };
+        let now = self.0.now();
+        let configured = |known: Option<BackupSchedule>| {
+            let schedule = backup_schedule::configured(known.as_ref(), &settings, now);
+            schedule.map(Some).map_err(|error| status::of_spec(&error))
+        };
+        let command =
+            backup_schedule::command(&state, configured(state.backup_schedule().cloned())?);
+        schema::check(&state, FEATURES, Asked::Command(&command))
+            .map_err(|error| status::of_feature(&error))?;
+        if let (Some(destination), Some(cluster)) = (&settings.destination, state.cluster()) {
+            let probe = destination.join(&format!("{}/probe", cluster.id));
+            within_deadline(destination, try_out(&probe)).await?;
+        }
+        change(&self.0, configured).await?;
+        Ok(self.shown())
+    }
+
+    async fn inspect_backups(
+        &self,
+        _: Request<v1::InspectBackupsRequest>,
+    ) -> Result<Response<v1::BackupScheduleResponse>, Status> {
+        Ok(self.shown())
+    }
+
+    async fn request_backup(
+        &self,
+        _: Request<v1::RequestBackupRequest>,
+    ) -> Result<Response<v1::RequestBackupResponse>, Status> {
+        let state = self.state().await?;
+        if state.cluster().is_some_and(|it| it.returning.is_some()) {
+            return Err(Status::failed_precondition(
+                "volumes are still returning from a backup: try again when `swarmlet volume ls` shows them on their new nodes",
+            ));
+        }
+        let (now, mut set) = (self.0.now(), Timestamp::default());
+        let request = |known: Option<BackupSchedule>| {
+            let mut schedule = known.ok_or_else(|| Status::failed_precondition(NO_SCHEDULE))?;
+            set = schedule.request(now);
+            Ok(Some(schedule))
+        };
+        change(&self.0, request).await?;
+        Ok(Response::new(v1::RequestBackupResponse { set_ms: set.0 }))
+    }
+
+    async fn list_backups(
+        &self,
+        request: Request<v1::ListBackupsRequest>,
+    ) -> Result<Response<v1::ListBackupsResponse>, Status> {
+        let state = self.state().await?;
+        let place = match (request.get_ref().location.as_str(), state.backup_schedule()) {
+            ("", Some(schedule)) => schedule.destination.clone(),
+            ("", None) => {
+                return Err(Status::failed_precondition(
+                    "there are no scheduled backups: name the place to list",
+                ));
+            }
+            (given, _) => location(given)?,
+        };
+        if !place.is_bucket() && !place.name().starts_with('/') {
+            return Err(Status::invalid_argument(format!(
+                "invalid directory {place}: expected an absolute path on the leader"
+            )));
+        }
+        let store = Store::from_environment().impatient();
+        let sets = within_deadline(&place, store.sets(&place)).await?;
+        let sets = sets.iter().map(listed).collect();
+        Ok(Response::new(v1::ListBackupsResponse { sets }))
+    }
+}
+
+impl ScheduleService {
+    async fn state(&self) -> Result<Arc<State>, Status> {
+        let state = self.0.linearizable().await;
+        state.map_err(|error| status::of_read(&error))
+    }
+
+    fn shown(&self) -> Response<v1::BackupScheduleResponse> {
+        let state = self.0.state();
+        let marked = backup_schedule::marked(&state);
+        let names = state.volumes().map(|volume| volume.name.clone());
+        let (marked, unmarked) = names.partition(|name| marked.contains_key(name));
+        Response::new(v1::BackupScheduleResponse {
+            schedule: state.backup_schedule().map(Into::into),
+            now_ms: self.0.now().0,
+            marked,
+            unmarked,
+        })
+    }
+}
+
+/// Uses the permissions that backups, restores and the removal of sets need.
+async fn try_out(probe: &Location) -> Result<(), StoreError> {
+    let store = Store::from_environment().impatient();
+    let mut upload = store.put(probe).await?;
+    upload.write(b"swarmlet\n").await?;
+    upload.finish().await?;
+    let read = store.get(probe).await.map(drop);
+    store.delete(probe).await?;
+    read?;
+    store.list(probe).await?;
+    store.check(probe).await?;
+    store.discard_unfinished(probe).await
+}
+
+async fn within_deadline<T>(
+    place: &Location,
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, Status> {
+    match timeout(STORE_DEADLINE, work).await {
+        Ok(result) => {
+            result.map_err(|error| Status::failed_precondition(format!("the leader {error}")))
+        }
+        Err(_) => Err(Status::failed_precondition(format!(
+            "{place} did not respond within {} s: check that the managers can reach it",
+            STORE_DEADLINE.as_secs()
+        ))),
+    }
+}
+
+fn location(text: &str) -> Result<Location, Status> {
+    let parsed = text.parse::<Location>();
+    parsed.map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+fn listed(set: &BackupSet) -> v1::ListedBackupSet {
+    v1::ListedBackupSet {
+        location: set.location.to_string(),
+        time_ms: set.time.0,
+        is_scheduled: set.is_scheduled(),
+        has_cluster: set.is_complete(),
+        volumes: set
+            .items
+            .keys()
+            .filter_map(Item::volume)
+            .map(str::to_owned)
+            .collect(),
+        bytes: set.items.values().sum(),
+    }
+}

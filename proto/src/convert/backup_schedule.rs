@@ -1,0 +1,24 @@
+//! Converts the schedule of backups.
+
+use swarmlet_core::model::{BackupFailure, BackupSchedule, GoodBackup, Location};
+
+use super::field::{self, Field, nested, record};
+use crate::v1;
+
+record!(BackupSchedule {
+    version, destination, keep, last_good, last_failure, failures;
+    interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
+});
+record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
+record!(BackupFailure { reason; set = set_ms, at = at_ms });
+nested!(BackupFailure, GoodBackup);
+
+impl Field<String> for Location {
+    fn encode(&self) -> String {
+        self.to_string()
+    }
+
+    fn decode(name: &str, value: String) -> field::Result<Self> {
+        field::id(name, &value, str::parse)
+    }
+}
