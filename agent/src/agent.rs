@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::bulk::Carrier;
 use crate::connection::Connection;
 use crate::connector::Connector;
 use crate::description::{GenericResources, NodeFacts};
@@ -157,13 +158,13 @@ pub struct Agent {
     parts: Mutex<JoinSet<()>>,
 }
 
-/// The parts that open a separate connection to a manager for each request: for logs, and for commands in containers.
+/// The parts that open a separate connection to a manager for each request: for logs, commands in containers and bulk data.
 fn streams(
     identities: &IdentityStore,
     runtime: &Arc<dyn Runtime>,
     scope: &Scope,
     stop: &CancellationToken,
-) -> (Publisher, Executor) {
+) -> (Publisher, Executor, Carrier) {
     let parts = || {
         (
             identities.clone(),
@@ -175,7 +176,13 @@ fn streams(
     let (identities, runtime, scope, stop) = parts();
     let publisher = Publisher::new(identities, runtime, scope, stop);
     let (identities, runtime, scope, stop) = parts();
-    (publisher, Executor::new(identities, runtime, scope, stop))
+    let executor = Executor::new(identities, runtime, scope, stop);
+    let (identities, runtime, scope, stop) = parts();
+    (
+        publisher,
+        executor,
+        Carrier::new(identities, runtime, scope, stop),
+    )
 }
 
 impl Agent {
@@ -234,11 +241,12 @@ impl Agent {
         };
         let stop = CancellationToken::new();
         let farewell = Farewell::default();
-        let (publisher, executor) = streams(&identities, &runtime, &config.scope(), &stop);
+        let (publisher, executor, carrier) = streams(&identities, &runtime, &config.scope(), &stop);
         let session = Session {
             agent: random(),
             publisher,
             executor,
+            carrier,
             identities,
             facts: NodeFacts {
                 probe_port,

@@ -11,6 +11,7 @@
 mod agent;
 mod alarm;
 mod bound;
+mod bulk;
 mod cause;
 mod check;
 mod connection;

@@ -39,6 +39,7 @@ pub(crate) use self::farewell::Farewell;
 use self::link::{Link, SessionError};
 use self::order::{BACKOFF, jittered, order};
 use self::serve::{send_cpu, send_heartbeats};
+use crate::bulk::Carrier;
 use crate::cause::chain;
 use crate::connection::Connection;
 use crate::description::{NodeFacts, describe};
@@ -95,6 +96,7 @@ pub(crate) struct Session {
     /// Sends logs to managers that request them.
     pub(crate) publisher: Publisher,
     pub(crate) executor: Executor,
+    pub(crate) carrier: Carrier,
     pub(crate) farewell: Farewell,
     /// Decodes leniently, because the manager may run another version.
     pub(crate) reader: LenientReader,

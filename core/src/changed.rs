@@ -1,6 +1,6 @@
 //! What `apply` returns: the objects that a command changed.
 
-use crate::model::{DeploymentId, FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::model::{DeploymentId, FileId, NetworkId, NodeId, OperationId, ServiceId, TaskId};
 
 /// An object that a command changed. The object itself is in the state, unless it was deleted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +17,8 @@ pub enum Changed {
     File(FileId),
     /// A volume got a node, or was given up.
     Volume(String),
+    /// An operation on volumes began, advanced or was forgotten.
+    Operation(OperationId),
     /// The certificate of a server name, its order or its failure changed.
     Certificate(String),
     /// A service was added, changed or removed.

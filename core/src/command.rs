@@ -10,9 +10,9 @@ use crate::model::Restoration;
 use crate::model::{
     AcmeAccount, BackupSchedule, Certificate, Cluster, ClusterSpec, DeploymentEnd, DeploymentId,
     FileId, FileKind, FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec,
-    NewDeployment, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice, PortProblem,
-    Problem, RestartHistory, Role, ServiceId, ServiceSpec, StackChange, TaskId, TaskState,
-    TaskStatus, Timestamp, UpdateState, Version, VolumeCopy, VolumeReport,
+    NewDeployment, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice, Operation,
+    OperationStep, PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec, StackChange,
+    TaskId, TaskState, TaskStatus, Timestamp, UpdateState, Version, VolumeCopy, VolumeReport,
 };
 
 /// The content of one log entry: commands that were collected for a few milliseconds, because writing one to disk
@@ -238,6 +238,10 @@ pub enum Command {
         /// `None` ends scheduled backups.
         schedule: Option<Box<BackupSchedule>>,
     },
+    /// Begins a backup, a restore or a move; `apply` sets its phase and its times.
+    BeginOperation(Box<Operation>),
+    /// Advances such an operation.
+    StepOperation(OperationStep),
 
     /// Sets the account, and ends all orders and pauses. Its version is the one that the proposer saw; zero if there
     /// was no account.

@@ -18,6 +18,7 @@
 //!   are ready.
 //! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
 //! - [`drain`] decides when a task may stop.
+//! - [`operations`] decides the phases of backups, restores and moves of volumes.
 //! - [`rebalance`] decides which tasks move.
 //! - [`liveness`] decides which nodes are ready, unknown or down.
 //! - [`seats`] decides which nodes are managers, and [`notices`] what happens to hosts that go away.
@@ -85,6 +86,7 @@ pub mod moment;
 pub mod networks;
 pub mod notices;
 pub mod notifications;
+pub mod operations;
 pub mod orchestrator;
 pub mod plan;
 pub mod private_ports;

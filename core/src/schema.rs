@@ -109,6 +109,16 @@ pub const FEATURES: &[Feature] = &[
     },
     RESTORES,
     FACTS,
+    Feature {
+        name: "a backup, restore or move of a volume",
+        schema: 2,
+        is_used: |asked| {
+            matches!(
+                asked,
+                Asked::Command(Command::BeginOperation(_) | Command::StepOperation(_))
+            )
+        },
+    },
     DEPLOYMENTS,
 ];
 

@@ -4,6 +4,7 @@ mod deployments;
 mod load;
 mod mark;
 mod notifier;
+mod operations;
 mod tasks;
 mod volumes;
 
@@ -14,8 +15,8 @@ use std::sync::Arc;
 
 use crate::model::{
     AcmeAccount, BackupSchedule, Certificate, Cluster, Deployment, DeploymentId, FileId, FileKind,
-    Leader, Network, NetworkId, Node, NodeId, NodeVolumes, Role, Service, ServiceAddress,
-    ServiceId, Staged, StoredFile, Task, TaskId, Timestamp, Version, Volume,
+    Leader, Network, NetworkId, Node, NodeId, NodeVolumes, Operation, OperationId, Role, Service,
+    ServiceAddress, ServiceId, Staged, StoredFile, Task, TaskId, Timestamp, Version, Volume,
 };
 
 pub(crate) use load::{Load, host_ports};
@@ -39,6 +40,7 @@ pub struct State {
     pub(crate) volumes: BTreeMap<String, Arc<Volume>>,
     pub(crate) node_volumes: BTreeMap<NodeId, Arc<NodeVolumes>>,
     pub(crate) notifier: Option<Arc<crate::model::Notifier>>,
+    pub(crate) operations: BTreeMap<OperationId, Arc<Operation>>,
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By name.
     pub(crate) certificates: BTreeMap<String, Arc<Certificate>>,

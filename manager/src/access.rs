@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 62] = [
+const RULES: [(&str, Callers); 68] = [
     (
         "/swarmlet.v1.BackupSchedules/ConfigureBackups",
         Callers::Managers,
@@ -52,6 +52,8 @@ const RULES: [(&str, Callers); 62] = [
         "/swarmlet.v1.BackupSchedules/RequestBackup",
         Callers::Managers,
     ),
+    ("/swarmlet.v1.Bulk/Invite", Callers::Managers),
+    ("/swarmlet.v1.Bulk/Serve", Callers::Nodes),
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
@@ -106,6 +108,13 @@ const RULES: [(&str, Callers); 62] = [
     ("/swarmlet.v1.Peer/ReadVersion", Callers::Managers),
     ("/swarmlet.v1.Peer/RemoveVoter", Callers::Managers),
     ("/swarmlet.v1.Peer/Report", Callers::Managers),
+    ("/swarmlet.v1.VolumeData/BackUp", Callers::Managers),
+    (
+        "/swarmlet.v1.VolumeData/ProposeOperation",
+        Callers::Managers,
+    ),
+    ("/swarmlet.v1.VolumeData/Relocate", Callers::Managers),
+    ("/swarmlet.v1.VolumeData/Restore", Callers::Managers),
     ("/swarmlet.v1.Raft/Append", Callers::Managers),
     ("/swarmlet.v1.Raft/Compare", Callers::Managers),
     ("/swarmlet.v1.Raft/PreVote", Callers::Managers),

@@ -14,6 +14,7 @@
 //! - `logs`: collects container logs from the agents, which show `tickets`
 //! - `events`: tells what happened to the cluster
 //! - `exec`: connects the command line with commands in containers
+//! - `volumes`: backs up, restores and moves volumes, over the streams of `bulk`
 //! - `peer`: calls between managers
 //! - `access`: checks who may call an RPC, and `forward`: sends calls to the leader once `request` has read them.
 //!   Both run in front of all services.
@@ -27,6 +28,7 @@ mod access;
 mod acme;
 mod autoscaler;
 mod aws;
+mod bulk;
 mod ca;
 mod cluster_backup;
 mod consistency;
@@ -60,6 +62,7 @@ mod scheduled;
 mod speaker;
 mod status;
 mod tickets;
+mod volumes;
 
 pub use ca::CaError;
 pub use control::ResolveImage;
@@ -68,5 +71,6 @@ pub use manager::{Manager, ManagerConfig};
 pub use membership::BootstrapRequest;
 pub use random::NoRandomness;
 pub use recovery::NotAlone;
+pub use volumes::{VolumeBackup, VolumeDone, VolumeError, VolumeMove, VolumeRestore, Volumes};
 
 use swarmlet_proto::clock;

@@ -16,6 +16,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::REQUEST_LIMIT_BYTES;
 use swarmlet_proto::transport::IdentityStore;
 use swarmlet_proto::v1::backup_schedules_server::BackupSchedulesServer;
+use swarmlet_proto::v1::bulk_server::BulkServer;
 use swarmlet_proto::v1::ca_server::CaServer;
 use swarmlet_proto::v1::control_server::ControlServer;
 use swarmlet_proto::v1::dispatcher_server::DispatcherServer;
@@ -25,8 +26,10 @@ use swarmlet_proto::v1::logs_server::LogsServer;
 use swarmlet_proto::v1::notices_server::NoticesServer;
 use swarmlet_proto::v1::notifications_server::NotificationsServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
+use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 
 use crate::access::{self, Gate};
+use crate::bulk::BulkService;
 use crate::ca::CaService;
 use crate::control::{ControlService, ResolveImage};
 use crate::dialer::Dialer;
@@ -47,6 +50,7 @@ use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
 use crate::scheduled::ScheduleService;
+use crate::volumes::Volumes;
 use crate::{acme, autoscaler, aws, consistency, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
@@ -120,6 +124,8 @@ pub(crate) struct Inner {
     intake: Intake,
     logs: LogsService,
     exec: ExecService,
+    bulk: BulkService,
+    volumes: Volumes,
     /// Whether an earlier request timed out while waiting for a leader.
     leaderless: Arc<AtomicBool>,
     features: &'static [Feature],
@@ -154,7 +160,18 @@ impl Manager {
         let dialer = Dialer::new(identities.clone());
         let sessions = Sessions::default();
         let stop = CancellationToken::new();
+        let own = identities.identity().node.clone();
+        let bulk = BulkService::new(own, raft.clone(), dialer.clone(), sessions.clone());
+        let key = crate::cluster_backup::key;
         let inner = Inner {
+            volumes: Volumes::new(
+                raft.clone(),
+                dialer.clone(),
+                bulk.clone(),
+                key,
+                stop.clone(),
+            ),
+            bulk,
             logs: LogsService::new(
                 identities.identity().node.clone(),
                 raft.clone(),
@@ -199,6 +216,7 @@ impl Manager {
             inner.dialer.clone(),
             stop(),
         ));
+        tasks.spawn(inner.volumes.clone().run_errands());
         tasks.spawn(roles::run(raft.clone(), stop()));
         tasks.spawn(revocation::run(inner.identities.clone(), raft, stop()));
         *inner.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
@@ -236,6 +254,8 @@ impl Manager {
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(inner.exec.clone()))
+            .add_service(BulkServer::new(inner.bulk.clone()))
+            .add_service(VolumeDataServer::new(inner.volumes.clone()))
             .add_service(self.events_server())
             .add_service(
                 CaServer::new(CaService::new(inner.raft.clone()))
@@ -265,6 +285,7 @@ impl Manager {
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))
+            .add_service(VolumeDataServer::new(self.inner.volumes.clone()))
             .add_service(self.events_server())
             .into_axum_router()
             .layer(from_fn_with_state(self.forwarder(), forward::forward))
@@ -275,6 +296,12 @@ impl Manager {
     #[must_use]
     pub fn identities(&self) -> &IdentityStore {
         &self.inner.identities
+    }
+
+    /// Backs up, restores and moves volumes.
+    #[must_use]
+    pub fn volumes(&self) -> &Volumes {
+        &self.inner.volumes
     }
 
     /// The replicated log, for status output and metrics.

@@ -22,6 +22,7 @@ mod lenient;
 mod network;
 mod node;
 mod notifier;
+mod operation;
 mod placement;
 mod ports;
 mod problem;

@@ -6,6 +6,7 @@
 //! - [`token`] and [`identity`] define who may communicate.
 //! - [`tls`] creates TLS configurations from an identity.
 //! - [`transport`] creates channels and servers from these configurations.
+//! - [`bulk`] carries large amounts of data over such a channel.
 //! - [`bridge`] has what agents and relays must agree on about networks of containers.
 //! - [`expelled`] tells a node that it no longer belongs to the cluster.
 //! - [`durable`] replaces files atomically, for this crate and for those that store more on a node.
@@ -15,6 +16,7 @@
 //! does not issue certificates either; the certificate authority of the managers does.
 
 pub mod bridge;
+pub mod bulk;
 pub mod clock;
 pub mod convert;
 pub mod durable;

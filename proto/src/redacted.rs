@@ -16,6 +16,7 @@ macro_rules! redacted {
 
 redacted!(
     AwsProof,
+    BulkFrame,
     FileContent,
     ExecInput,
     ExecStart,
@@ -26,6 +27,7 @@ redacted!(
     LocalJoinRequest,
     RaftMessage,
     RegistryAuth,
+    RestoreVolumeRequest,
     RestoreClusterRequest,
     SaveClusterResponse,
     ShowBackupKeyResponse,

@@ -13,7 +13,7 @@ mod store;
 mod tunnel;
 mod unix;
 
-pub use channel::channel;
+pub use channel::{bulk_channel, channel};
 pub use connection::Caller;
 pub use pinned::{JoinError, pinned_channel};
 pub use port::serve;

@@ -55,6 +55,8 @@ const fn variants() -> usize {
             | Command::RemoveVolume { .. }
             | Command::PutNotifier(_)
             | Command::SetBackupSchedule { .. }
+            | Command::BeginOperation(_)
+            | Command::StepOperation(_)
             | Command::SetAcmeAccount(_)
             | Command::PutCertificate { .. }
             | Command::CreateService { .. }
@@ -86,7 +88,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    57
+    59
 }
 
 #[test]

@@ -162,6 +162,14 @@ pub trait Runtime: Send + Sync {
         Box::pin(std::future::ready(volume::unsupported()))
     }
 
+    /// Returns the names of the running containers that have a volume mounted, including those that are no tasks.
+    fn volume_users<'a>(
+        &'a self,
+        _name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, RuntimeError>> {
+        Box::pin(std::future::ready(volume::unsupported()))
+    }
+
     /// Says when a volume was created or removed. The stream ends with the connection to the engine.
     fn volume_events(&self) -> BoxStream<'static, ()> {
         Box::pin(futures_util::stream::pending())

@@ -38,6 +38,7 @@ impl Session {
             }
             Some(Kind::Logs(wanted)) => self.publisher.bring(wanted),
             Some(Kind::Exec(wanted)) => self.executor.bring(wanted),
+            Some(Kind::Bulk(wanted)) => self.carrier.bring(wanted),
             Some(Kind::Welcome(_)) => {
                 return Err(SessionError::Message("a second welcome"));
             }

@@ -21,6 +21,7 @@ mod format_1;
 mod network;
 mod node;
 mod notifier;
+mod operation;
 mod rebalance;
 mod rejection;
 mod restore;
@@ -137,9 +138,15 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         Command::RemoveFile { id } => file::remove(state, id),
         Command::RetireFile { id } => file::retire(state, change, id),
         Command::ReportVolumes(report) => volume_report::report(state, change, report),
-        Command::UseVolume(copy) => volume_report::choose(state, change, copy),
-        Command::RemoveVolumeCopy(copy) => volume_report::remove(state, change, copy),
-        Command::RemoveVolume { name } => volume::remove(state, name),
+        Command::UseVolume(copy) => operation::check_free(state, &copy.name)
+            .and_then(|()| volume_report::choose(state, change, copy)),
+        Command::RemoveVolumeCopy(copy) => operation::check_free(state, &copy.name)
+            .and_then(|()| volume_report::remove(state, change, copy)),
+        Command::RemoveVolume { name } => {
+            operation::check_free(state, name).and_then(|()| volume::remove(state, name))
+        }
+        Command::BeginOperation(new) => operation::begin(state, change, new),
+        Command::StepOperation(step) => operation::step(state, change, step),
 
         Command::SetBackupSchedule { expected, schedule } => {
             backup_schedule::set(state, change, *expected, schedule.as_deref())

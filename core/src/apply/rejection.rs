@@ -1,7 +1,8 @@
 //! Reasons for refusing a command, with Docker's texts where Docker has them.
 
 use crate::model::{
-    Cidr, FileId, FileKind, NetworkId, NoAddress, NodeId, ServiceId, TaskId, TaskState, UpdateState,
+    Cidr, FileId, FileKind, NetworkId, NoAddress, NodeId, OperationKind, ServiceId, TaskId,
+    TaskState, UpdateState,
 };
 
 /// The error of a command that was refused. Such a command does not change the state.
@@ -151,6 +152,19 @@ pub enum Rejection {
     /// No node has data of the volume.
     #[error("no such volume: {0}")]
     VolumeNotFound(String),
+    /// The volume has an active operation.
+    #[error("a {kind} of volume {name} is in progress: try again when it has ended")]
+    VolumeBusy {
+        /// The volume's name.
+        name: String,
+        /// What the operation does.
+        kind: OperationKind,
+    },
+    /// The target still has the data of an earlier operation on these volumes.
+    #[error(
+        "the node is still cleaning up after an earlier restore or move of {0}: try again, or see the leader's log"
+    )]
+    OperationUntidy(String),
     /// The copy is the one that tasks use.
     #[error(
         "this copy of volume {0} is the one that tasks use: to delete its data, first give the volume up with \
@@ -410,6 +424,8 @@ impl Rejection {
             | Self::FilesFull(_)
             | Self::DefaultNetwork
             | Self::VolumeInUse { .. }
+            | Self::VolumeBusy { .. }
+            | Self::OperationUntidy(_)
             | Self::CopyInUse(_)
             | Self::CopyBeingRemoved(_)
             | Self::SubnetInUse { .. }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, failure, volume};
+use super::{Change, Outcome, Rejection, failure, operation, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
@@ -105,6 +105,7 @@ pub(super) fn assign(
     node_id: &NodeId,
 ) -> Outcome {
     let task = pending(state, id, expected)?;
+    operation::check_placeable(state, task)?;
     let node = state
         .node(node_id)
         .ok_or_else(|| Rejection::NodeNotFound(node_id.clone()))?;

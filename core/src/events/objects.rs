@@ -26,7 +26,7 @@ impl Object {
     /// Finds an object. There is none if it was removed, or if its changes are no events.
     pub(super) fn find(state: &State, what: &Changed) -> Option<Self> {
         Some(match what {
-            Changed::Cluster => return None,
+            Changed::Cluster | Changed::Operation(_) => return None,
             Changed::Leader => Self::Leader(state.leader()?.clone()),
             Changed::Node(id) => Self::Node(state.nodes.get(id)?.clone()),
             Changed::Network(id) => Self::Network(state.networks.get(id)?.clone()),

@@ -97,6 +97,10 @@ id! {
     DeploymentId
 }
 id! {
+    /// Identifies an operation on volumes.
+    OperationId
+}
+id! {
     /// Identifies a task. A task runs only once: a restart creates another task with another id.
     TaskId
 }

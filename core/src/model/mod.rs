@@ -32,6 +32,7 @@ mod node;
 mod normal;
 mod notifier;
 mod one_writer;
+mod operation;
 mod origins;
 mod own_ports;
 mod placement;
@@ -78,7 +79,9 @@ pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
-pub use id::{ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, ServiceId, TaskId};
+pub use id::{
+    ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, OperationId, ServiceId, TaskId,
+};
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
@@ -94,6 +97,7 @@ pub use node::{
     NodeStatus, Platform, PortProblem, Role, RuntimeKind, go_architecture,
 };
 pub use notifier::{Incident, Notifier};
+pub use operation::{Operation, OperationAction, OperationKind, OperationPhase, OperationStep};
 pub use origins::{NAMESPACE_LABEL, Origins, is_of};
 pub use own_ports::{OwnPorts, PublishedPort};
 pub use placement::{

@@ -130,9 +130,11 @@ impl<'a> Slot<'a> {
             stays.status.state == TaskState::Running || (!self.displaced.is_empty() && is_next());
         let nowhere = is_refused(stays);
         // A task on a drained node continues for as long as no other node can run it. A constraint is strict: if
-        // the node no longer meets it, the task ends even without a replacement.
+        // the node no longer meets it, the task ends even without a replacement. So does one whose volume is held.
         let displaced = self.displaced.iter().copied();
-        let relieved = displaced.filter(|task| takes_over || (nowhere && is_evicted(state, task)));
+        let relieved = displaced.filter(|task| {
+            takes_over || (nowhere && is_evicted(state, task)) || state.hold_of(task).is_some()
+        });
         // Tasks that serve are stopped last.
         others(&self.settled, Some(stays)).chain(relieved).collect()
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::filter::meets_constraints;
-use crate::model::{Availability, NodeState, Task};
+use crate::model::{Availability, NodeState, Operation, Task};
 use crate::rules::volume::may_run_on;
 use crate::state::State;
 
@@ -16,6 +16,8 @@ pub(crate) enum Displacement<'a> {
     Constraint(&'a str),
     /// A user gave a volume up while the node was down, and another node has the new one.
     Volume(&'a str),
+    /// An operation holds one of its volumes.
+    Held(&'a Operation),
     Rebalance,
 }
 
@@ -27,6 +29,9 @@ impl fmt::Display for Displacement<'_> {
             Self::Drained(name) => write!(f, "its node {name} is drained"),
             Self::Constraint(name) => write!(f, "its node {name} does not meet the constraints"),
             Self::Volume(name) => write!(f, "another node than {name} has its volume now"),
+            Self::Held(operation) => {
+                write!(f, "a {} needs {}", operation.kind, operation.subject())
+            }
             Self::Rebalance => f.write_str(
                 "the service is being rebalanced, and another node has fewer of its tasks",
             ),
@@ -43,6 +48,8 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
     let name = &node.description.hostname;
     if node.status.state == NodeState::Down {
         Some(Displacement::Down(name))
+    } else if let Some(operation) = state.hold_of(task) {
+        Some(Displacement::Held(operation))
     } else if node.spec.availability == Availability::Drain {
         Some(Displacement::Drained(name))
     } else if !meets_constraints(node, &task.spec) {

@@ -19,6 +19,7 @@ mod displaced;
 mod eligible;
 mod filter;
 mod rank;
+mod relocation;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -30,6 +31,7 @@ pub(crate) use census::{FAULTY, is_recent_failure};
 pub(crate) use displaced::{Displacement, displacement, is_displaced, is_evicted};
 pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub use filter::Refusal;
+pub(crate) use relocation::could_take;
 pub(crate) use writers::is_awaited;
 
 use std::borrow::Cow;
@@ -199,6 +201,11 @@ fn place<'a>(
     let Some(&first) = tasks.first() else {
         return 0;
     };
+    if let Some(reason) = relocation::held(state, first) {
+        let waits = |task: &&Task| wait(task, reason.clone(), Effect::HeldBack);
+        decisions.extend(tasks.iter().filter_map(waits));
+        return tasks.len();
+    }
     let mut volumes = first.volumes();
     volumes.retain(|name| !state.volume(name).is_some_and(|volume| volume.is_per_node));
     let home = given.homes.find(state, &volumes);

@@ -209,6 +209,7 @@ fn every_rpc_by_every_identity() {
             "/swarmlet.v1.Ca/Renew"
             | "/swarmlet.v1.Notices/Announce"
             | "/swarmlet.v1.Dispatcher/Session"
+            | "/swarmlet.v1.Bulk/Serve"
             | "/swarmlet.v1.Exec/Serve"
             | "/swarmlet.v1.Logs/PublishLogs" => {
                 [false, false, true, true, true, false, false, true, false]

@@ -52,7 +52,7 @@ use swarmlet_core::schema::{Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{
     deployment, diagnosis, drain, files, leader, liveness, networks, next_deadline, notices,
-    orchestrator, rebalance, rejoin, scheduler, schema,
+    operations, orchestrator, rebalance, rejoin, scheduler, schema,
 };
 
 use crate::raft::{ProposeError, Raft};
@@ -224,6 +224,7 @@ fn decide_by_state(state: &State, now: Timestamp) -> Vec<Decision> {
     decisions.extend(networks::ensure_default(state, seed).map(Into::into));
     decisions.extend(scheduler::schedule(state, now, seed));
     decisions.extend(rebalance::advance(state));
+    decisions.extend(operations::advance(state, now).into_iter().map(Into::into));
     decisions.extend(notices::clean_up(state));
     let last = schema::advance(state).into_iter();
     let last = last.chain(rejoin::clean_up(state));

@@ -250,7 +250,7 @@ impl Seen {
                 self.logs.push(wanted);
                 None
             }
-            Hear::Exec(_) => None,
+            Hear::Exec(_) | Hear::Bulk(_) => None,
             Hear::Managers(list) => {
                 self.managers = list.managers.into_iter().map(|m| m.address).collect();
                 None

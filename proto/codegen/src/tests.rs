@@ -18,8 +18,9 @@ const CONVERSIONS: &str = "../src/convert/settings.rs";
 
 /// Messages with a secret in them. Their `Debug` is written by hand, so that no log line, no
 /// error and no failed assertion ever shows it.
-const SECRET: [&str; 14] = [
+const SECRET: [&str; 16] = [
     "AwsProof",
+    "BulkFrame",
     "ExecInput",
     "ExecStart",
     "FileContent",
@@ -29,6 +30,7 @@ const SECRET: [&str; 14] = [
     "JoinTokenResponse",
     "LocalJoinRequest",
     "RegistryAuth",
+    "RestoreVolumeRequest",
     "RestoreClusterRequest",
     "SaveClusterResponse",
     "ShowBackupKeyResponse",
@@ -68,6 +70,7 @@ fn generate(compiler: &protox::Compiler, directory: &Path) {
         // Log entries, snapshots and what containers write pass through without being copied.
         .bytes(".swarmlet.v1.RaftMessage.body")
         .bytes(".swarmlet.v1.LogLine.data")
+        .bytes(".swarmlet.v1.BulkFrame")
         .bytes(".swarmlet.v1.ExecInput.data")
         .bytes(".swarmlet.v1.ExecOutput.stdout")
         .bytes(".swarmlet.v1.ExecOutput.stderr")

@@ -137,6 +137,8 @@ impl From<&Command> for v1::Command {
             Command::RemoveVolume { name } => {
                 Kind::RemoveVolume(v1::RemoveVolume { name: name.clone() })
             }
+            Command::BeginOperation(new) => Kind::BeginOperation(new.as_ref().into()),
+            Command::StepOperation(step) => Kind::StepOperation(step.into()),
             Command::RemoveNetwork { id } => {
                 Kind::RemoveNetwork(v1::RemoveNetwork { id: id.to_string() })
             }
@@ -372,6 +374,8 @@ impl TryFrom<Kind> for Command {
             Kind::UseVolume(m) => Self::UseVolume(Box::new(m.try_into()?)),
             Kind::RemoveVolumeCopy(m) => Self::RemoveVolumeCopy(Box::new(m.try_into()?)),
             Kind::RemoveVolume(m) => Self::RemoveVolume { name: m.name },
+            Kind::BeginOperation(m) => Self::BeginOperation(Box::new(m.try_into()?)),
+            Kind::StepOperation(m) => Self::StepOperation(m.try_into()?),
             Kind::RemoveNetwork(m) => Self::RemoveNetwork {
                 id: id("id", &m.id, NetworkId::parse)?,
             },

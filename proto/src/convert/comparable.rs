@@ -29,6 +29,8 @@ const LATER: &[(u32, &Path)] = &[
     // cluster.is_backup_key_shown and returning
     (2, &[2, 150]),
     (2, &[2, 151]),
+    // operations
+    (2, &[140]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

@@ -7,8 +7,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    Cidr, ClusterId, DeploymentId, FileId, NetworkId, NodeId, ServiceId, Shared, TaskId, Timestamp,
-    Version,
+    Cidr, ClusterId, DeploymentId, FileId, NetworkId, NodeId, OperationId, ServiceId, Shared,
+    TaskId, Timestamp, Version,
 };
 
 use super::Malformed;
@@ -188,6 +188,7 @@ text!(
     ClusterId: |field, text| id(field, text, ClusterId::parse),
     DeploymentId: |field, text| id(field, text, DeploymentId::parse),
     NodeId: |field, text| id(field, text, NodeId::parse),
+    OperationId: |field, text| id(field, text, OperationId::parse),
     ServiceId: |field, text| id(field, text, ServiceId::parse),
     TaskId: |field, text| id(field, text, TaskId::parse),
     NetworkId: |field, text| id(field, text, NetworkId::parse),

@@ -2,8 +2,8 @@
 
 use prost::Message;
 use swarmlet_core::model::{
-    Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Service, Staged, StoredFile,
-    Task, Timestamp, Version, Volume,
+    Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Operation, Service, Staged,
+    StoredFile, Task, Timestamp, Version, Volume,
 };
 use swarmlet_core::state::State;
 
@@ -25,6 +25,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         files: state.files().map(Into::into).collect(),
         volumes: state.volumes().map(Into::into).collect(),
         node_volumes: state.all_node_volumes().map(Into::into).collect(),
+        operations: state.operations().map(Into::into).collect(),
         services: state.services().map(Into::into).collect(),
         tasks,
         specs,
@@ -84,6 +85,9 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let state = state.with_node_volumes(node_volumes);
     let state = state.with_notifier(optional("notifier", snapshot.notifier)?);
     let state = state.with_backup_schedule(optional("backup_schedule", snapshot.backup_schedule)?);
+    let operations: Vec<Operation> = list("operations", snapshot.operations)?;
+    sorted("operations", operations.iter().map(|one| &one.id))?;
+    let state = state.with_operations(operations);
     let account = optional("acme_account", snapshot.acme_account)?;
     let state = state.with_certificates(account, certificates);
     let state = state.with_deployments(deployments, staged);

@@ -28,6 +28,9 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Longer than the lease of an operation on volumes, which decides whether its manager is lost.
+const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Creates a channel to the node at an address. The node must have the expected role.
 ///
 /// The channel connects at the first call, and again after each loss. Every connection uses the current identity.
@@ -35,6 +38,23 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// the call.
 #[must_use]
 pub fn channel(address: SocketAddr, identities: &IdentityStore, expected: Role) -> Channel {
+    connect(endpoint(), address, identities, expected)
+}
+
+/// Creates a [`channel`] to a manager for [bulk data](crate::bulk). It tolerates a long silence, because a host that
+/// writes gigabytes can stall for seconds, and a lost connection loses all progress.
+#[must_use]
+pub fn bulk_channel(address: SocketAddr, identities: &IdentityStore) -> Channel {
+    let patient = endpoint().keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
+    connect(patient, address, identities, Role::Manager)
+}
+
+fn connect(
+    endpoint: Endpoint,
+    address: SocketAddr,
+    identities: &IdentityStore,
+    expected: Role,
+) -> Channel {
     let identities = identities.clone();
     let address = identities.route(address);
     let connector = service_fn(move |_| {
@@ -49,7 +69,7 @@ pub fn channel(address: SocketAddr, identities: &IdentityStore, expected: Role) 
             stream.await.map(TokioIo::new)
         }
     });
-    endpoint().connect_with_connector_lazy(connector)
+    endpoint.connect_with_connector_lazy(connector)
 }
 
 /// The settings of all channels. The connector knows the real address. The text here only becomes the authority of

@@ -157,6 +157,12 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         super::notifier::notifier()
             .prop_map(|new| Command::PutNotifier(Box::new(new)))
             .boxed(),
+        super::operation::operation()
+            .prop_map(|new| Command::BeginOperation(Box::new(new)))
+            .boxed(),
+        super::operation::step()
+            .prop_map(Command::StepOperation)
+            .boxed(),
         account()
             .prop_map(|account| Command::SetAcmeAccount(Box::new(account)))
             .boxed(),

@@ -11,6 +11,7 @@ mod lifecycle;
 mod network;
 mod node;
 pub(crate) mod notifier;
+mod operation;
 mod restoration;
 mod spec;
 mod table;

@@ -26,6 +26,7 @@ mod resolve;
 mod shutdown;
 mod steps;
 mod storage;
+mod volume_users;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -349,6 +350,13 @@ impl Runtime for DockerRuntime {
         identity: &'a str,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_named(name, identity).boxed()
+    }
+
+    fn volume_users<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, RuntimeError>> {
+        self.running_with(name).boxed()
     }
 
     fn volume_events(&self) -> BoxStream<'static, ()> {

@@ -1,0 +1,151 @@
+//! Replaces the directory of a volume with staged data, so that a crash at any point loses nothing.
+//!
+//! ```text
+//! staged:     VOLUME   STAGING/new
+//! between:             STAGING/new   STAGING/old
+//! installed:  VOLUME                 STAGING/old
+//! ```
+//!
+//! Each step between these states is one `rename`, and the names that exist say which state it is. Both directions can
+//! therefore be repeated. `RENAME_EXCHANGE` would need one call, but not every file system has it, and a repetition could
+//! not tell which side is which.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The directory that keeps the data of one operation for one volume. It is on the file system of the volume.
+#[derive(Debug, Clone)]
+pub(super) struct Staging(pub(super) PathBuf);
+
+impl Staging {
+    /// The data that the operation brings.
+    pub(super) fn incoming(&self) -> PathBuf {
+        self.0.join("new")
+    }
+
+    fn replaced(&self) -> PathBuf {
+        self.0.join("old")
+    }
+
+    /// Whether the volume may no longer have its own data.
+    pub(super) fn has_begun(&self) -> io::Result<bool> {
+        self.replaced().try_exists()
+    }
+
+    /// Records that the node had no such volume, before the operation creates it.
+    pub(super) fn note_creation(&self) -> io::Result<()> {
+        File::create(self.0.join("created")).map(drop)
+    }
+
+    pub(super) fn has_created(&self) -> io::Result<bool> {
+        self.0.join("created").try_exists()
+    }
+
+    pub(super) fn install(&self, volume: &Path) -> io::Result<()> {
+        if !self.has_begun()? {
+            // Without it, the volume would be left without a directory.
+            fs::metadata(self.incoming())?;
+            rename(volume, &self.replaced())?;
+        }
+        if self.incoming().try_exists()? {
+            rename(&self.incoming(), volume)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn undo(&self, volume: &Path) -> io::Result<()> {
+        if !self.has_begun()? {
+            return Ok(());
+        }
+        if !self.incoming().try_exists()? {
+            rename(volume, &self.incoming())?;
+        }
+        rename(&self.replaced(), volume)
+    }
+
+    /// Deletes all data. The engine could do that, too, but not within the time limit of a call.
+    pub(super) fn clear(&self) -> io::Result<()> {
+        // Half-deleted data must not look like one of the states.
+        let trash = self.0.join("trash");
+        fs::create_dir_all(&trash)?;
+        for (name, directory) in [("old", self.replaced()), ("new", self.incoming())] {
+            if directory.try_exists()? {
+                rename(&directory, &trash.join(name))?;
+            }
+        }
+        fs::remove_dir_all(trash)
+    }
+}
+
+/// Renames durably.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let renamed = fs::rename(from, to).and_then(|()| {
+        let mut parents = [to, from].into_iter().filter_map(Path::parent);
+        parents.try_for_each(|parent| File::open(parent)?.sync_all())
+    });
+    renamed.map_err(|error| {
+        let text = format!(
+            "cannot rename {} to {}: {error}",
+            from.display(),
+            to.display()
+        );
+        io::Error::new(error.kind(), text)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A volume with the file `old`, and staged data with the file `new`, after so many renames of an installation.
+    fn cut_off(root: &Path, renames: usize) -> (Staging, PathBuf) {
+        let (staging, volume) = (Staging(root.join("staging")), root.join("_data"));
+        for (directory, file) in [(&volume, "old"), (&staging.incoming(), "new")] {
+            fs::create_dir_all(directory).unwrap();
+            fs::write(directory.join(file), "").unwrap();
+        }
+        let steps = [
+            (volume.clone(), staging.replaced()),
+            (staging.incoming(), volume.clone()),
+        ];
+        for (from, to) in steps.into_iter().take(renames) {
+            fs::rename(from, to).unwrap();
+        }
+        (staging, volume)
+    }
+
+    fn names(directory: &Path) -> Vec<String> {
+        let entries = fs::read_dir(directory).unwrap();
+        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        names.collect()
+    }
+
+    #[test]
+    fn both_directions_continue_after_a_crash_at_any_point() {
+        for renames in 0..=2 {
+            for expected in ["new", "old"] {
+                let root = tempfile::tempdir().unwrap();
+                let (staging, volume) = cut_off(root.path(), renames);
+                if renames == 1 {
+                    // An engine that starts may create the missing directory.
+                    fs::create_dir(&volume).unwrap();
+                }
+                for _ in 0..2 {
+                    match expected {
+                        "new" => staging.install(&volume).unwrap(),
+                        _ => staging.undo(&volume).unwrap(),
+                    }
+                    assert_eq!(names(&volume), [expected], "after {renames}");
+                }
+                assert_eq!(staging.has_begun().unwrap(), expected == "new");
+                staging.clear().unwrap();
+                assert!(names(&staging.0).is_empty());
+                // A request of a former leader that arrives late changes nothing.
+                staging.install(&volume).unwrap_err();
+                staging.undo(&volume).unwrap();
+                assert_eq!(names(&volume), [expected]);
+            }
+        }
+    }
+}

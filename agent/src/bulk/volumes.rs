@@ -1,0 +1,385 @@
+//! Reads and writes the directories of volumes for a manager. `core/src/operations/mod.rs` has the design.
+//!
+//! Incoming data is staged in a second volume of the engine, `swarmlet-staging-OPERATION-NAME`. It is on the right file
+//! system, users can see it, and the real volume does not exist before its data is complete.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, Seek};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, Weak};
+use std::time::Duration;
+
+use swarmlet_archive::tree::{self, Listing, Source, Totals};
+use swarmlet_core::model::OperationId;
+use swarmlet_proto::bulk::Link;
+use swarmlet_proto::v1::volume_request::Kind;
+use swarmlet_proto::v1::{VolumeReply, VolumeRequest};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::swap::Staging;
+use super::{blocking, program, too_old};
+use crate::random::random;
+use crate::runtime::volume::HostVolume;
+use crate::runtime::{Runtime, Scope};
+
+/// How often the engine is asked whether a volume is unused, and the pause in between. Its list of containers may lag
+/// behind the end of a task.
+const UNUSED_WAIT: (u32, Duration) = (10, Duration::from_millis(200));
+
+/// Lets only one connection at a time change the data of a volume: a clean-up may arrive while a copy still ends.
+#[derive(Clone, Default)]
+pub(super) struct Locks(Arc<std::sync::Mutex<BTreeMap<String, Weak<Mutex<()>>>>>);
+
+/// The volumes of the node, for one connection.
+pub(super) struct Volumes {
+    runtime: Arc<dyn Runtime>,
+    scope: Arc<Scope>,
+    locks: Locks,
+    /// What the other side has of each volume.
+    sent: BTreeMap<String, Listing>,
+    spool: Option<File>,
+}
+
+impl Locks {
+    async fn lock(&self, volume: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            all.retain(|_, lock| lock.strong_count() > 0);
+            let lock = all.get(volume).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(volume.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
+}
+
+impl Volumes {
+    pub(super) fn new(runtime: Arc<dyn Runtime>, scope: Arc<Scope>, locks: Locks) -> Self {
+        Self {
+            runtime,
+            scope,
+            locks,
+            sent: BTreeMap::new(),
+            spool: None,
+        }
+    }
+
+    pub(super) async fn answer(
+        &mut self,
+        mut request: VolumeRequest,
+        link: &mut Link,
+    ) -> io::Result<VolumeReply> {
+        let kind = request.kind.take().ok_or_else(too_old)?;
+        let _locked = match request.operation.is_empty() {
+            true => None,
+            false => Some(self.locks.lock(&request.volume).await),
+        };
+        let of_length = |bytes| {
+            counted(Totals {
+                bytes,
+                ..Totals::default()
+            })
+        };
+        match kind {
+            Kind::Measure(_) => self.measure(&request).await,
+            Kind::Stage(_) => self.stage(&request).await,
+            Kind::Pack(pack) if pack.stopped => self.pack(&request, Source::Stopped, link).await,
+            Kind::Pack(_) => self.pack(&request, Source::Live, link).await,
+            Kind::Spool(_) => self.spool(&request).await,
+            Kind::Unspool(_) => {
+                let spool = self.spool.take().ok_or(io::ErrorKind::NotFound)?;
+                let mut body = link.output.writer();
+                let sent = blocking(move || {
+                    io::copy(&mut BufReader::with_capacity(256 << 10, spool), &mut body)?;
+                    body.finish()
+                });
+                sent.await.map(of_length)
+            }
+            Kind::Unpack(_) => {
+                let staged = self.staging(&request).await?.ok_or_else(unstaged)?.1;
+                let unpacked = link.input.read_with(move |body| {
+                    tree::unpack(body, &staged.incoming()).map_err(io::Error::other)
+                });
+                unpacked.await.map(counted)
+            }
+            Kind::Install(_) => self.install(&request).await,
+            Kind::Tidy(tidy) => {
+                if let Some((volume, staging)) = self.staging(&request).await? {
+                    if tidy.undo {
+                        self.undo(&request.volume, &staging).await?;
+                    }
+                    blocking(move || staging.clear()).await?;
+                    self.remove(&volume).await?;
+                }
+                Ok(VolumeReply::default())
+            }
+            Kind::Dump(command) => {
+                let sent = program::dump(&*self.runtime, &self.scope, &command, &link.output);
+                sent.await.map(of_length)
+            }
+            Kind::Load(command) => {
+                let directory = directory(&self.recorded(&request).await?)?;
+                let received = link.input.read_with(move |body| {
+                    let mut file = temporary(&directory)?;
+                    io::copy(&mut BufReader::with_capacity(256 << 10, body), &mut file)?;
+                    file.rewind().map(|()| file)
+                });
+                let dump = received.await?.into();
+                let loaded = program::load(&*self.runtime, &self.scope, &command, dump);
+                loaded.await.map(of_length)
+            }
+        }
+    }
+
+    async fn measure(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
+        let volume = match request.identity {
+            Some(_) => Some(self.recorded(request).await?),
+            None => self.find(&request.volume).await?,
+        };
+        let Some(volume) = volume else {
+            return Ok(VolumeReply::default());
+        };
+        let directory = directory(&volume)?;
+        blocking(move || {
+            Ok(VolumeReply {
+                free_bytes: free_bytes(&directory)?,
+                labels: volume.labels,
+                ..counted(usage(directory)?)
+            })
+        })
+        .await
+    }
+
+    async fn pack(
+        &mut self,
+        request: &VolumeRequest,
+        source: Source,
+        link: &mut Link,
+    ) -> io::Result<VolumeReply> {
+        let directory = directory(&self.recorded(request).await?)?;
+        if source == Source::Stopped {
+            self.check_unused(&request.volume).await?;
+        }
+        let (since, mut body) = (self.sent.remove(&request.volume), link.output.writer());
+        let packed = blocking(move || {
+            let packed = tree::pack(&directory, source, since.as_ref(), &mut body);
+            let packed = packed.map_err(io::Error::other)?;
+            body.finish().map(|_| packed)
+        });
+        let packed = packed.await?;
+        self.sent.insert(request.volume.clone(), packed.listing);
+        Ok(counted(packed.totals))
+    }
+
+    async fn spool(&mut self, request: &VolumeRequest) -> io::Result<VolumeReply> {
+        let directory = directory(&self.recorded(request).await?)?;
+        self.check_unused(&request.volume).await?;
+        let spooled = blocking(move || {
+            let Ok(mut file) = temporary(&directory) else {
+                return Ok(None);
+            };
+            match tree::pack(&directory, Source::Stopped, None, &mut file) {
+                Ok(_) => file.rewind().map(|()| Some(file)),
+                // The disk has no room after all, and the manager reads the volume directly.
+                Err(tree::Error::Stream(_)) => Ok(None),
+                Err(error) => Err(io::Error::other(error)),
+            }
+        });
+        self.spool = spooled.await?;
+        Ok(VolumeReply {
+            exists: self.spool.is_some(),
+            ..VolumeReply::default()
+        })
+    }
+
+    async fn stage(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
+        let name = staging_name(request)?;
+        let created = self.runtime.create_volume(&name, &request.labels).await;
+        let staging = Staging(directory(&created.map_err(io::Error::other)?)?);
+        blocking(move || {
+            fs::create_dir(staging.incoming())?;
+            Ok(VolumeReply {
+                free_bytes: free_bytes(&staging.0)?,
+                ..VolumeReply::default()
+            })
+        })
+        .await
+    }
+
+    /// An error means that the state of the volume is unknown, and a refusal that it is unchanged.
+    async fn install(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
+        let refused = |error: io::Error| VolumeReply {
+            refusal: error.to_string(),
+            ..VolumeReply::default()
+        };
+        let Some((staged, staging)) = self.staging(request).await? else {
+            return Ok(refused(unstaged()));
+        };
+        let name = &request.volume;
+        let volume = match self.find(name).await? {
+            Some(volume) => volume,
+            // A user has removed it with the installed data.
+            None if staging.has_begun()? => return Ok(refused(unstaged())),
+            None => {
+                staging.note_creation()?;
+                let created = self.runtime.create_volume(name, &staged.labels).await;
+                created.map_err(io::Error::other)?
+            }
+        };
+        let installed = async {
+            if !staging.has_begun()? {
+                self.check_unused(name).await?;
+            }
+            let (staging, directory) = (staging.clone(), directory(&volume)?);
+            blocking(move || staging.install(&directory)).await
+        };
+        match installed.await {
+            Ok(()) => Ok(VolumeReply {
+                identity: volume.reported.identity,
+                ..VolumeReply::default()
+            }),
+            Err(error) => self.undo(name, &staging).await.map(|()| refused(error)),
+        }
+    }
+
+    /// Returns a volume to its state before the operation.
+    async fn undo(&self, name: &str, staging: &Staging) -> io::Result<()> {
+        let Some(volume) = self.find(name).await? else {
+            return Ok(());
+        };
+        if staging.has_begun()? {
+            self.check_unused(name).await?;
+            let (staging, directory) = (staging.clone(), directory(&volume)?);
+            blocking(move || staging.undo(&directory)).await?;
+        }
+        if staging.has_created()? && fs::read_dir(directory(&volume)?)?.next().is_none() {
+            self.remove(&volume).await?;
+        }
+        Ok(())
+    }
+
+    async fn find(&self, name: &str) -> io::Result<Option<HostVolume>> {
+        self.runtime.volume(name).await.map_err(io::Error::other)
+    }
+
+    async fn remove(&self, volume: &HostVolume) -> io::Result<()> {
+        let (name, identity) = (&volume.reported.name, &volume.reported.identity);
+        let removed = self.runtime.remove_volume(name, identity).await;
+        removed.map_err(io::Error::other)
+    }
+
+    /// The volume that the cluster knows as the one with the data.
+    async fn recorded(&self, request: &VolumeRequest) -> io::Result<HostVolume> {
+        let (name, identity) = (&request.volume, request.identity());
+        let found = self.find(name).await?;
+        found.filter(|it| it.reported.is(identity)).ok_or_else(|| {
+            io::Error::other(format!(
+                "the data of volume {name} is missing: see `swarmlet volume inspect {name}`"
+            ))
+        })
+    }
+
+    async fn staging(&self, request: &VolumeRequest) -> io::Result<Option<(HostVolume, Staging)>> {
+        let Some(volume) = self.find(&staging_name(request)?).await? else {
+            return Ok(None);
+        };
+        let staging = Staging(directory(&volume)?);
+        Ok(Some((volume, staging)))
+    }
+
+    /// The state knows only tasks, and only what their nodes have reported. The engine knows every container.
+    async fn check_unused(&self, name: &str) -> io::Result<()> {
+        let mut users = Vec::new();
+        for _ in 0..UNUSED_WAIT.0 {
+            users = self
+                .runtime
+                .volume_users(name)
+                .await
+                .map_err(io::Error::other)?;
+            if users.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(UNUSED_WAIT.1).await;
+        }
+        Err(io::Error::other(format!(
+            "container {} still uses volume {name}: stop it, and try again",
+            users.join(", ")
+        )))
+    }
+}
+
+fn staging_name(request: &VolumeRequest) -> io::Result<String> {
+    let operation = OperationId::parse(&request.operation).map_err(io::Error::other)?;
+    Ok(format!(
+        "swarmlet-staging-{}-{}",
+        operation.short(),
+        request.volume
+    ))
+}
+
+fn unstaged() -> io::Error {
+    io::Error::other("the copied data was removed before it could be used")
+}
+
+fn directory(volume: &HostVolume) -> io::Result<PathBuf> {
+    let name = &volume.reported.name;
+    volume.directory.clone().ok_or_else(|| {
+        io::Error::other(match volume.reported.driver {
+            0 => format!(
+                "the daemon cannot see the directory of volume {name}: it must run on the engine's host, with access \
+                 to the engine's data directory"
+            ),
+            _ => format!(
+                "volume {name} has a driver or options, so the engine does not have its files: copy them with the \
+                 tools of that storage"
+            ),
+        })
+    })
+}
+
+fn counted(totals: Totals) -> VolumeReply {
+    VolumeReply {
+        exists: true,
+        files: totals.files,
+        bytes: totals.bytes,
+        ..VolumeReply::default()
+    }
+}
+
+/// A file beside the directory of a volume. It has no name, so not even a crash leaves it behind.
+fn temporary(directory: &Path) -> io::Result<File> {
+    let path = directory.with_file_name(format!("spool-{:x}", random()));
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create_new(true).mode(0o600);
+    let file = options.open(&path)?;
+    fs::remove_file(path).map(|()| file)
+}
+
+fn free_bytes(directory: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(directory)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Estimates the files below a directory and their space on the disk. Files may vanish meanwhile.
+fn usage(top: PathBuf) -> io::Result<Totals> {
+    fs::read_dir(&top)?;
+    let (mut totals, mut linked, mut directories) = (Totals::default(), BTreeSet::new(), vec![top]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
+            if found.is_dir() {
+                directories.push(entry.path());
+                continue;
+            }
+            totals.files += 1;
+            if found.nlink() == 1 || linked.insert(found.ino()) {
+                totals.bytes += found.blocks() * 512;
+            }
+        }
+    }
+    Ok(totals)
+}

@@ -1,0 +1,137 @@
+//! Commands about operations on volumes.
+
+use std::sync::Arc;
+
+use super::{Change, Outcome, Rejection, volume, volume_report};
+use crate::changed::Changed;
+use crate::model::{
+    Operation, OperationAction as Action, OperationKind, OperationPhase as Phase, OperationStep,
+    Task, Timestamp,
+};
+use crate::state::State;
+
+pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outcome {
+    if state.operation(&new.id).is_some() {
+        // The proposer did not learn the outcome of its first attempt.
+        return Ok(Vec::new());
+    }
+    for name in &new.volumes {
+        check_free(state, name)?;
+    }
+    // The clean-up after a failure would undo this operation's installation.
+    let mut others = state.operations();
+    if others.any(|one| !one.is_tidy && one.target == new.target && one.touches(&new.volumes)) {
+        return Err(Rejection::OperationUntidy(new.subject()));
+    }
+    if let Some(target) = new.target.as_ref().filter(|id| state.node(id).is_none()) {
+        return Err(Rejection::NodeNotFound(target.clone()));
+    }
+    if !state.keeps_owner(new) {
+        return Err(Rejection::OutOfSequence);
+    }
+    let operation = Operation {
+        phase: Phase::Preparing,
+        since: change.at,
+        renewed_at: change.at,
+        held_at: Timestamp::default(),
+        error: String::new(),
+        is_tidy: new.target.is_none(),
+        ..new.clone()
+    };
+    Ok(vec![put(state, change, operation)])
+}
+
+pub(super) fn step(state: &mut State, change: Change, step: &OperationStep) -> Outcome {
+    let before = state.operation(&step.id);
+    let mut operation = before.ok_or(Rejection::OutOfSequence)?.clone();
+    let is_backup = operation.kind == OperationKind::Backup;
+    let is_driven = operation.phase < Phase::Installing;
+    let is_owned = state.keeps_owner(&operation);
+    let mut changed = Vec::new();
+    let next = match (step.action, operation.phase) {
+        (Action::Renew, phase) if is_driven => {
+            operation.renewed_at = change.at;
+            phase
+        }
+        (Action::Hold, Phase::Preparing) if is_owned => {
+            operation.held_at = change.at;
+            Phase::Stopping
+        }
+        (Action::Confirm, Phase::Stopping) if state.users_of(&operation).next().is_none() => {
+            Phase::Stopped
+        }
+        (Action::Install, Phase::Stopped) if !is_backup && is_owned => Phase::Installing,
+        (Action::Succeed, Phase::Stopped) if is_backup => Phase::Succeeded,
+        (Action::Succeed, Phase::Installing) => {
+            changed = hand_over(state, change, &operation, step)?;
+            Phase::Succeeded
+        }
+        (Action::Abort, _) if is_driven => Phase::Failed,
+        (Action::Abandon, Phase::Installing) => Phase::Failed,
+        (Action::Tidy, phase) if !operation.is_active() => {
+            operation.is_tidy = true;
+            phase
+        }
+        (Action::Forget, _) if !operation.is_active() && operation.is_tidy => {
+            state.operations.remove(&step.id);
+            return Ok(vec![Changed::Operation(step.id.clone())]);
+        }
+        _ => return Err(Rejection::OutOfSequence),
+    };
+    if next != operation.phase {
+        operation.phase = next;
+        operation.since = change.at;
+        operation.error.clone_from(&step.error);
+    }
+    changed.push(put(state, change, operation));
+    Ok(changed)
+}
+
+/// Makes the target the owner of all volumes. Every other copy is given up, so that no task gets it even if the record
+/// is removed later.
+fn hand_over(
+    state: &mut State,
+    change: Change,
+    operation: &Operation,
+    step: &OperationStep,
+) -> Outcome {
+    let target = operation.target.as_ref();
+    let target = target.filter(|id| state.node(id).is_some());
+    let is_known = |name: &String| step.identities.contains_key(name);
+    let Some(target) = target.filter(|_| operation.volumes.iter().all(is_known)) else {
+        return Err(Rejection::OutOfSequence);
+    };
+    let mut changed = Vec::new();
+    for name in &operation.volumes {
+        changed.extend(volume_report::give_up(state, name));
+        let identity = &step.identities[name];
+        changed.extend(volume::give(state, change, name, target, identity));
+    }
+    Ok(changed)
+}
+
+/// Refuses to change the record or the copies of a volume during an operation.
+pub(super) fn check_free(state: &State, name: &str) -> Result<(), Rejection> {
+    match state.operation_on(name) {
+        Some(operation) => Err(Rejection::VolumeBusy {
+            name: name.to_owned(),
+            kind: operation.kind,
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Refuses to place a task whose volume is held. The scheduler may have decided before the hold began.
+pub(super) fn check_placeable(state: &State, task: &Task) -> Result<(), Rejection> {
+    match state.hold_of(task) {
+        Some(_) => Err(Rejection::OutOfSequence),
+        None => Ok(()),
+    }
+}
+
+fn put(state: &mut State, change: Change, mut operation: Operation) -> Changed {
+    operation.version = change.index;
+    let id = operation.id.clone();
+    state.operations.insert(id.clone(), Arc::new(operation));
+    Changed::Operation(id)
+}

@@ -1,0 +1,271 @@
+//! Decides whether an operation may begin, and which volumes and nodes it concerns.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::model::{
+    Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase, RuntimeKind,
+    Service, Task, TaskState, Timestamp, Version, Volume,
+};
+use crate::scheduler;
+use crate::state::State;
+
+/// An operation that may begin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// What it does.
+    pub kind: OperationKind,
+    /// Its volumes, beginning with the one that the user named.
+    pub volumes: Vec<String>,
+    /// The node that has them.
+    pub source: Option<NodeId>,
+    /// The node that gets them.
+    pub target: Option<NodeId>,
+}
+
+/// Why an operation cannot begin, and what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Refused(String);
+
+impl Plan {
+    /// The operation to propose. `apply` sets its times.
+    #[must_use]
+    pub fn operation(self, id: OperationId, max_stop: Duration) -> Operation {
+        Operation {
+            id,
+            version: Version::default(),
+            kind: self.kind,
+            volumes: self.volumes,
+            source: self.source,
+            target: self.target,
+            phase: OperationPhase::Preparing,
+            since: Timestamp::default(),
+            renewed_at: Timestamp::default(),
+            held_at: Timestamp::default(),
+            max_stop,
+            error: String::new(),
+            is_tidy: false,
+        }
+    }
+}
+
+/// Plans the backup of a volume's files.
+///
+/// # Errors
+/// No reachable node has the volume.
+pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
+    Ok(Plan {
+        kind: OperationKind::Backup,
+        volumes: vec![name.to_owned()],
+        source: Some(owner(state, name)?.id.clone()),
+        target: None,
+    })
+}
+
+/// Plans the move of a volume, and of all volumes that tasks use together with it. `None` if the target has it already.
+///
+/// # Errors
+/// No reachable node has the volume, or the target cannot run its services.
+pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan>, Refused> {
+    if record(state, name)?.is_some_and(|volume| volume.node == target.id) {
+        return Ok(None);
+    }
+    let source = &owner(state, name)?.id;
+    let mut volumes = companions(state, name);
+    volumes.retain(|other| tying(state, other).is_some_and(|it| it.node == *source));
+    check_target(state, &volumes, target)?;
+    Ok(Some(Plan {
+        kind: OperationKind::Move,
+        volumes,
+        source: Some(source.clone()),
+        target: Some(target.id.clone()),
+    }))
+}
+
+/// Plans the restore of a volume. Without a target, the data goes to the volume's node, unless that is down or gone. It
+/// then goes to the node of a volume that is used together with it, or else to the suitable node with the fewest tasks.
+///
+/// # Errors
+/// The target cannot run the volume's services, or the restore would separate volumes that are used together.
+pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
+    let source = record(state, name)?.map(|volume| &volume.node);
+    let together = companions(state, name);
+    let home = |name: &String| {
+        let node = state.node(&tying(state, name)?.node)?;
+        (node.status.state != NodeState::Down).then_some(node)
+    };
+    let target = match target.or_else(|| together.iter().find_map(home)) {
+        Some(target) => target,
+        None => suitable(state, &together)?,
+    };
+    if source == Some(&target.id) {
+        check_ready(target)?;
+    } else {
+        check_target(state, &together, target)?;
+        check_fenced(state, name)?;
+        let mut others = together.iter().skip(1);
+        let apart = others.find_map(|it| Some((it, home(it).filter(|at| at.id != target.id)?)));
+        if let Some((other, at)) = apart {
+            return Err(Refused(format!(
+                "volume {name} is used together with volume {other}, which is on {}: restore it there, or first run \
+                 `swarmlet volume move {other} {}`",
+                at.description.hostname, target.description.hostname
+            )));
+        }
+    }
+    Ok(Plan {
+        kind: OperationKind::Restore,
+        volumes: vec![name.to_owned()],
+        source: source.cloned(),
+        target: Some(target.id.clone()),
+    })
+}
+
+/// Chooses the task in which a command makes or loads a dump of a volume. A task that writes is preferred.
+///
+/// # Errors
+/// No such task runs, or tasks of several services could be meant.
+pub fn running_user<'a>(state: &'a State, name: &str) -> Result<&'a Task, Refused> {
+    let node = owner(state, name)?;
+    let runs = |task: &&Task| task.is_member() && task.status.state == TaskState::Running;
+    let users = state.tasks_on(&node.id).filter(runs);
+    let mut users: Vec<&Task> = users
+        .filter(|task| task.volumes().iter().any(|it| it == name))
+        .collect();
+    let only_reads = |task: &Task| {
+        let mut mounts = task.spec.containers.iter().flat_map(|it| &it.mounts);
+        mounts.any(|mount| mount.source == name && mount.read_only)
+    };
+    if !users.iter().all(|task| only_reads(task)) {
+        users.retain(|task| !only_reads(task));
+    }
+    let services: BTreeSet<&str> = users.iter().map(|it| it.service_name.as_str()).collect();
+    if services.len() > 1 {
+        return Err(Refused(format!(
+            "several services could run the command for volume {name} ({}): mount it read-only in all but one, or use \
+             `swarmlet exec`",
+            Vec::from_iter(services).join(", ")
+        )));
+    }
+    let first = users.into_iter().min_by_key(|task| task.slot);
+    first.ok_or_else(|| {
+        Refused(format!(
+            "no task with volume {name} is running, so the command has no container: start its service first"
+        ))
+    })
+}
+
+/// The host name of a node, for messages.
+#[must_use]
+pub fn hostname(state: &State, node: &NodeId) -> String {
+    match state.node(node) {
+        Some(node) => node.description.hostname.clone(),
+        None => "a removed node".to_owned(),
+    }
+}
+
+/// The record of a volume, if it has one.
+fn record<'a>(state: &'a State, name: &str) -> Result<Option<&'a Volume>, Refused> {
+    match state.volume(name) {
+        Some(volume) if volume.is_per_node => Err(Refused(format!(
+            "several nodes have a volume {name}, each with other data: see `swarmlet volume inspect {name}`"
+        ))),
+        found => Ok(found),
+    }
+}
+
+fn tying<'a>(state: &'a State, name: &str) -> Option<&'a Volume> {
+    state.volume(name).filter(|volume| !volume.is_per_node)
+}
+
+/// The node that has a volume, if it can be asked for the data.
+fn owner<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
+    let Some(volume) = record(state, name)? else {
+        return Err(Refused(format!(
+            "no service has used a local volume {name}: see `swarmlet volume ls`"
+        )));
+    };
+    let place = match state.node(&volume.node) {
+        Some(node) if node.status.state == NodeState::Ready => return Ok(node),
+        Some(node) => format!("{}, which is not ready", node.description.hostname),
+        None => format!("{}, which was removed", volume.hostname),
+    };
+    Err(Refused(format!(
+        "volume {name} is on {place}: bring that host back, or use `swarmlet volume restore`"
+    )))
+}
+
+/// A volume, followed by all that are used together with it, directly or through others.
+fn companions(state: &State, name: &str) -> Vec<String> {
+    let of_tasks = state.tasks().filter(|task| task.is_member());
+    let of_services = state.services().filter(|service| !service.removing);
+    let groups: BTreeSet<Vec<String>> = of_tasks
+        .map(Task::volumes)
+        .chain(of_services.map(Service::shared_volumes))
+        .collect();
+    let mut found = vec![name.to_owned()];
+    loop {
+        let joined = groups.iter();
+        let joined = joined.filter(|group| group.iter().any(|it| found.contains(it)));
+        let next = joined.flatten().find(|it| !found.contains(it)).cloned();
+        match next {
+            Some(next) => found.push(next),
+            None => return found,
+        }
+    }
+}
+
+/// A task outlives its daemon. If the volume got another node meanwhile, clients could write to both copies.
+fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
+    let node = tying(state, name).and_then(|volume| state.node(&volume.node));
+    let node = node.filter(|it| it.status.state == NodeState::Down && it.host_answers());
+    let Some(host) = node.map(|node| &node.description.hostname) else {
+        return Ok(());
+    };
+    Err(Refused(format!(
+        "a task may still write to volume {name} on {host}, which is down but still answers: start swarmlet there, or \
+         stop the container and run `swarmlet node rm --force {host}`"
+    )))
+}
+
+fn check_ready(node: &Node) -> Result<(), Refused> {
+    let hostname = &node.description.hostname;
+    if node.status.state != NodeState::Ready {
+        return Err(Refused(format!(
+            "node {hostname} is not ready: see `swarmlet node ls`"
+        )));
+    }
+    match node.description.runtime {
+        RuntimeKind::Docker => Ok(()),
+        RuntimeKind::Process => Err(Refused(format!(
+            "node {hostname} has no container engine, and therefore no volumes"
+        ))),
+    }
+}
+
+fn check_target(state: &State, volumes: &[String], target: &Node) -> Result<(), Refused> {
+    check_ready(target)?;
+    scheduler::could_take(state, target, volumes).map_err(|(service, refusal)| {
+        Refused(format!(
+            "{} cannot run service {service}, which uses the volume ({refusal}): choose another node, or change the \
+             service or the node first",
+            target.description.hostname
+        ))
+    })
+}
+
+fn suitable<'a>(state: &'a State, volumes: &[String]) -> Result<&'a Node, Refused> {
+    let nodes = state.nodes();
+    let nodes = nodes.filter(|node| check_target(state, volumes, node).is_ok());
+    let cost = |node: &&Node| {
+        let tasks = state.tasks_on(&node.id).filter(|task| task.is_live());
+        (!node.admits_global_tasks(), tasks.count())
+    };
+    nodes.min_by_key(cost).ok_or_else(|| {
+        Refused(format!(
+            "no node can run the services of volume {}: name one with --node to see why",
+            volumes[0]
+        ))
+    })
+}

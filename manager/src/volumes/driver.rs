@@ -1,0 +1,237 @@
+//! The driver's side of an operation in the state: its steps and its lease.
+
+use std::time::Duration;
+
+use swarmlet_core::command::Command;
+use swarmlet_core::model::{
+    Operation, OperationAction as Action, OperationId, OperationPhase as Phase, OperationStep,
+    TaskStatus, Version, cut,
+};
+use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan};
+use swarmlet_core::schema::{self, Asked, FEATURES};
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::{Code, Status};
+
+use super::{Result, VolumeError, Volumes, failed, services};
+use crate::{propose, random, status};
+
+/// Several renewals may fail before the lease ends.
+const RENEW_EVERY: Duration = Duration::from_secs(3);
+
+/// Time limit for one attempt to propose. The leader gives a proposal up after 2 s.
+const ATTEMPT_WAIT: Duration = Duration::from_secs(3);
+
+/// Pause between two attempts. An election takes a multiple of this.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// How long a new operation waits for the clean-up after the previous one, which deletes a copy of the volume.
+const TIDY_WAIT: Duration = Duration::from_secs(30);
+
+/// An operation that this manager drives. Dropping it aborts the operation, unless that is being installed.
+pub(super) struct Driven {
+    volumes: Volumes,
+    pub(super) operation: Operation,
+    /// Cancelled when the lease cannot be renewed.
+    cut_off: CancellationToken,
+    _lease: DropGuard,
+}
+
+impl Volumes {
+    pub(super) async fn begin(&self, plan: Plan, max_stop: Duration) -> Result<Driven> {
+        let id = OperationId::from_random(random::bits().map_err(failed)?);
+        let operation = plan.operation(id, max_stop);
+        let is_in_the_way = |other: &Operation| {
+            let is_near = other.target == operation.target && other.touches(&operation.volumes);
+            is_near && !other.is_active() && !other.is_tidy
+        };
+        let mut states = self.raft.watch_state();
+        let tidy = states.wait_for(|state| !state.operations().any(is_in_the_way));
+        // After the time limit, `apply` explains the refusal.
+        drop(timeout(TIDY_WAIT, tidy).await);
+        let command = Command::BeginOperation(Box::new(operation.clone()));
+        let version = self.propose(command).await?;
+        let (dropped, cut_off) = (CancellationToken::new(), CancellationToken::new());
+        let lease = self.clone();
+        tokio::spawn(lease.keep(operation.clone(), dropped.clone(), cut_off.clone()));
+        let driven = Driven {
+            volumes: self.clone(),
+            operation,
+            cut_off,
+            _lease: dropped.drop_guard(),
+        };
+        let applied = states.wait_for(|state| state.version() >= version);
+        match timeout(LEASE, applied).await.is_ok() {
+            true => Ok(driven),
+            false => Err(failed("this manager lags behind the leader: use another")),
+        }
+    }
+
+    /// Renews the lease for as long as the operation needs its driver, and aborts it when the driver is dropped.
+    async fn keep(
+        self,
+        operation: Operation,
+        dropped: CancellationToken,
+        cut_off: CancellationToken,
+    ) {
+        let renew = async {
+            loop {
+                sleep(RENEW_EVERY).await;
+                match self.step(operation.step(Action::Renew)).await {
+                    Ok(_) => {}
+                    Err(status) if status.code() == Code::Aborted => return,
+                    Err(_) => return cut_off.cancel(),
+                }
+            }
+        };
+        let work = async {
+            if dropped.run_until_cancelled(renew).await.is_none() {
+                self.abort(&operation, "the command was interrupted").await;
+            }
+        };
+        self.stop.run_until_cancelled(work).await;
+    }
+
+    async fn abort(&self, operation: &Operation, reason: &str) {
+        let state = self.raft.state();
+        let known = state.operation(&operation.id);
+        if known.is_some_and(|it| it.phase >= Phase::Installing) {
+            return;
+        }
+        let mut step = operation.step(Action::Abort);
+        step.error = short(reason);
+        if let Err(status) = self.step(step).await {
+            // It has ended already, or it ends with its lease.
+            tracing::debug!(reason = status.message(), "cannot abort an operation");
+        }
+    }
+
+    /// Fails with [`Code::Aborted`] if the operation's phase does not allow the step.
+    pub(super) async fn step(&self, step: OperationStep) -> std::result::Result<Version, Status> {
+        self.propose(Command::StepOperation(step)).await
+    }
+
+    /// Proposes a command through any leader. Commands about operations can be repeated.
+    async fn propose(&self, command: Command) -> std::result::Result<Version, Status> {
+        let deadline = Instant::now() + LEASE;
+        loop {
+            let attempt = timeout(ATTEMPT_WAIT, self.ask_leader(&command)).await;
+            let status = match attempt.unwrap_or_else(|_| Err(status::not_leader())) {
+                Ok(version) => return Ok(version),
+                Err(status) => status,
+            };
+            let is_final = matches!(
+                status.code(),
+                Code::Aborted | Code::FailedPrecondition | Code::NotFound | Code::Unimplemented
+            );
+            if is_final || Instant::now() >= deadline {
+                return Err(status);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn ask_leader(&self, command: &Command) -> std::result::Result<Version, Status> {
+        let leadership = *self.raft.watch_leadership().borrow();
+        if leadership.is_self {
+            return self.propose_here(command.clone()).await;
+        }
+        let leader = leadership.leader.ok_or_else(status::not_leader)?;
+        let mut client = VolumeDataClient::new(self.dialer.channel(leader.address));
+        let answer = client.propose_operation(v1::Command::from(command)).await?;
+        Ok(Version(answer.into_inner().version))
+    }
+
+    pub(super) async fn propose_here(
+        &self,
+        command: Command,
+    ) -> std::result::Result<Version, Status> {
+        if matches!(command, Command::BeginOperation(_)) {
+            let checked = schema::check(&self.raft.state(), FEATURES, Asked::Command(&command));
+            checked.map_err(|error| status::of_feature(&error))?;
+        }
+        Ok(propose::one(&self.raft, command).await?.version)
+    }
+}
+
+impl Driven {
+    /// Does the driver's work. If that fails, the operation is aborted; if the operation fails, the work is dropped.
+    pub(super) async fn run<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let result = tokio::select! {
+            result = work => result,
+            Err(error) = self.reached(Phase::Failed) => Err(error),
+        };
+        if let Err(error) = &result {
+            let reason = error.to_string();
+            self.volumes.abort(&self.operation, &reason).await;
+        }
+        result
+    }
+
+    /// Stops the tasks of the volumes, and returns their services.
+    pub(super) async fn hold(&self) -> Result<Vec<String>> {
+        let services = services(&self.volumes.raft.state(), &self.operation);
+        if !services.is_empty() {
+            let names = services.join(", ");
+            self.volumes.note(format!("stopping the tasks of {names}"));
+        }
+        self.take(Action::Hold, Phase::Stopped).await?;
+        Ok(services)
+    }
+
+    /// Proposes a step, and waits until the operation has reached a phase.
+    pub(super) async fn take(&self, action: Action, phase: Phase) -> Result<()> {
+        match self.volumes.step(self.operation.step(action)).await {
+            // An earlier attempt was accepted, or the operation has failed. The state tells which.
+            Err(status) if status.code() == Code::Aborted => {}
+            Err(_) => return Err(self.unknown()),
+            Ok(_) => {}
+        }
+        self.reached(phase).await
+    }
+
+    /// Waits until the leader has had the data installed.
+    pub(super) async fn installed(&self) -> Result<()> {
+        let ended = timeout(2 * INSTALL_WITHIN, self.reached(Phase::Succeeded)).await;
+        ended.unwrap_or_else(|_| {
+            Err(failed(format_args!(
+                "the data is complete, but its node has not confirmed the installation. The {} continues when the \
+                 node answers: see `swarmlet node ls`",
+                self.operation.kind
+            )))
+        })
+    }
+
+    /// Waits for a phase or a later one. Fails if the operation does.
+    async fn reached(&self, phase: Phase) -> Result<()> {
+        let mut states = self.volumes.raft.watch_state();
+        loop {
+            let state = states.borrow_and_update().clone();
+            match state.operation(&self.operation.id) {
+                Some(now) if now.phase == Phase::Failed => return Err(failed(&now.error)),
+                Some(now) if now.phase >= phase => return Ok(()),
+                Some(_) => {}
+                None => return Err(self.unknown()),
+            }
+            let changed = self.cut_off.run_until_cancelled(states.changed()).await;
+            if !matches!(changed, Some(Ok(()))) {
+                return Err(self.unknown());
+            }
+        }
+    }
+
+    fn unknown(&self) -> VolumeError {
+        failed(format_args!(
+            "this manager has lost contact with the leader, so the result of the {} is unknown. The tasks start \
+             again in any case: see `swarmlet volume ls`",
+            self.operation.kind
+        ))
+    }
+}
+
+/// A reason that fits into the log.
+pub(super) fn short(reason: &str) -> String {
+    cut(reason.to_owned(), TaskStatus::MAX_TEXT_BYTES)
+}

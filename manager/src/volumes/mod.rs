@@ -1,0 +1,173 @@
+//! Carries out backups, restores and moves of volumes. `core/src/operations/mod.rs` has the design.
+//!
+//! ```text
+//! backup    node ══ tar ══▶ this manager: compress, encrypt ══▶ client, or bucket
+//! restore   client, or bucket ══▶ this manager: decrypt, verify ══ tar ══▶ node
+//! move      source ══ tar ══▶ this manager ══▶ target
+//! ```
+//!
+//! Any manager can drive an operation (`driver.rs`), so it does not depend on a leader that stays. The leader installs and
+//! cleans up (`errands.rs`). Dropping the future of an operation aborts it, unless it is being installed.
+
+mod backup;
+mod driver;
+mod errands;
+mod moving;
+mod node;
+mod restore;
+mod service;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarmlet_archive::sealed::Key;
+use swarmlet_core::model::{Node, NodeId, Operation};
+use swarmlet_core::operations::Refused;
+use swarmlet_core::state::State;
+use swarmlet_proto::bulk::Outlet;
+use swarmlet_proto::v1;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+pub use backup::VolumeBackup;
+pub use moving::VolumeMove;
+pub use restore::VolumeRestore;
+
+use crate::bulk::BulkService;
+use crate::control::resolve;
+use crate::current::is_current;
+use crate::dialer::Dialer;
+use crate::raft::Raft;
+use crate::status;
+
+/// Backs up, restores and moves volumes. Clones are handles to the same manager.
+#[derive(Clone)]
+pub struct Volumes {
+    raft: Raft,
+    dialer: Dialer,
+    bulk: BulkService,
+    key: KeyOf,
+    stop: CancellationToken,
+    /// The client that gets notes about the progress.
+    client: Option<Outlet>,
+}
+
+/// Why an operation did not succeed. The texts are complete, and meant for the user.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeError {
+    /// Nothing has changed, because data would be replaced and the request does not allow that.
+    #[error("{0}")]
+    Unconfirmed(String),
+    /// Any other reason.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, Default)]
+pub struct VolumeDone {
+    /// One sentence for the user.
+    pub summary: String,
+    /// The services whose tasks were stopped, and now start again.
+    pub services: Vec<String>,
+}
+
+type Result<T> = std::result::Result<T, VolumeError>;
+
+/// Gives the backup key. It is passed in, because the backups of the cluster depend on this module.
+type KeyOf = fn(&State) -> std::result::Result<Key, Status>;
+
+impl Volumes {
+    pub(crate) fn new(
+        raft: Raft,
+        dialer: Dialer,
+        bulk: BulkService,
+        key: KeyOf,
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            raft,
+            dialer,
+            bulk,
+            key,
+            stop,
+            client: None,
+        }
+    }
+
+    /// Tells what happens now. A client that does not read misses the note, and delays nothing.
+    fn note(&self, text: String) {
+        tracing::info!("{text}");
+        if let Some(client) = &self.client {
+            let kind = Some(v1::volume_progress::Kind::Note(text));
+            client.offer(&v1::VolumeProgress { kind });
+        }
+    }
+
+    /// The state to plan with. If it is outdated, `apply` refuses the plan.
+    async fn current(&self) -> std::sync::Arc<State> {
+        if !is_current(&self.raft, &self.dialer).await {
+            tracing::debug!("an operation is planned with a state that may be outdated");
+        }
+        self.raft.state()
+    }
+}
+
+impl From<Status> for VolumeError {
+    fn from(status: Status) -> Self {
+        Self::Failed(status.message().to_owned())
+    }
+}
+
+impl From<Refused> for VolumeError {
+    fn from(refused: Refused) -> Self {
+        failed(refused)
+    }
+}
+
+fn failed(reason: impl ToString) -> VolumeError {
+    VolumeError::Failed(reason.to_string())
+}
+
+fn failed_by(error: impl std::error::Error) -> VolumeError {
+    VolumeError::Failed(status::chain(&error))
+}
+
+/// Runs code that blocks.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(failed)?
+}
+
+fn named_node<'a>(state: &'a State, name: &str) -> Result<&'a Node> {
+    Ok(resolve::node(state, name)?)
+}
+
+/// The node of a plan that has one.
+fn planned(node: Option<&NodeId>) -> Result<NodeId> {
+    node.cloned()
+        .ok_or_else(|| failed("the operation has no node"))
+}
+
+/// The services with tasks that have the volumes of an operation, or wait for them.
+fn services(state: &State, operation: &Operation) -> Vec<String> {
+    let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
+    let tasks = tasks.filter(|task| operation.touches(&task.volumes()));
+    let names: BTreeSet<&String> = tasks.map(|task| &task.service_name).collect();
+    names.into_iter().cloned().collect()
+}
+
+/// A size as people read it.
+fn size(bytes: u64) -> String {
+    match bytes {
+        0..1_000 => format!("{bytes} B"),
+        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
+        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
+        _ => format!("{:.1} GB", bytes as f64 / 1e9),
+    }
+}
+
+fn seconds(duration: Duration) -> String {
+    format!("{:.1} s", duration.as_secs_f64())
+}

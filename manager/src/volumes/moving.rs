@@ -1,0 +1,158 @@
+//! Moves volumes to another node.
+
+use std::time::{Duration, Instant};
+
+use swarmlet_core::model::{Operation, OperationAction as Action, OperationPhase as Phase};
+use swarmlet_core::operations::plan_move;
+use swarmlet_core::state::State;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::volume_request::Kind;
+
+use super::node::{NOTHING, NodeLink, any_copy, blame, recorded, staged};
+use super::{Result, VolumeDone, VolumeError, Volumes, named_node, planned, seconds, size};
+
+/// After a pass that took longer, so much may have changed that a further one is worth its cost before the stop.
+const LONG_PASS: Duration = Duration::from_secs(30);
+
+/// Maximum number of passes while the tasks run. They may write faster than the network copies.
+const LIVE_PASSES: usize = 3;
+
+/// What to move, and where.
+#[derive(Debug, Clone)]
+pub struct VolumeMove {
+    /// The volume's name. Volumes that tasks use together with it move, too.
+    pub name: String,
+    /// The name or the identifier of the target.
+    pub node: String,
+    /// Whether files in a volume of the same name on the target may be replaced.
+    pub replace: bool,
+    /// The move fails if it needs to hold the tasks for longer.
+    pub max_stop: Duration,
+}
+
+/// Both ends of a move.
+struct Ends<'a> {
+    state: &'a State,
+    source: NodeLink,
+    target: NodeLink,
+}
+
+impl Volumes {
+    /// Moves a volume, and returns when the target owns it.
+    ///
+    /// # Errors
+    /// The reason, for the user. The source then still owns the volume, unless the text says otherwise.
+    pub async fn move_volume(&self, request: &VolumeMove) -> Result<VolumeDone> {
+        let state = self.current().await;
+        let node = named_node(&state, &request.node)?;
+        let Some(plan) = plan_move(&state, &request.name, node)? else {
+            let hostname = &node.description.hostname;
+            return Ok(VolumeDone {
+                summary: format!("Volume {} is already on {hostname}.", request.name),
+                services: Vec::new(),
+            });
+        };
+        let mut ends = Ends {
+            state: &state,
+            source: self.connect(&planned(plan.source.as_ref())?).await?,
+            target: self.connect(&node.id).await?,
+        };
+        let mut found = Vec::new();
+        for name in &plan.volumes {
+            found.push(ends.measure(name, request).await?);
+        }
+        let bytes: u64 = found.iter().map(|it| it.bytes).sum();
+        let (from, to) = (ends.source.hostname.clone(), ends.target.hostname.clone());
+        let driven = self.begin(plan, request.max_stop).await?;
+        let operation = &driven.operation;
+        let what = format!("{} ({})", operation.subject(), size(bytes));
+        let work = async {
+            ends.stage(operation, found, bytes).await?;
+            for _ in 0..LIVE_PASSES {
+                self.note(format!("copying {what} from {from} to {to}"));
+                let began = Instant::now();
+                ends.copy(operation, v1::VolumePack { stopped: false })
+                    .await?;
+                if began.elapsed() < LONG_PASS {
+                    break;
+                }
+            }
+            let began = Instant::now();
+            let services = driven.hold().await?;
+            self.note(format!("copying the last changes to {to}"));
+            ends.copy(operation, v1::VolumePack { stopped: true })
+                .await?;
+            driven.take(Action::Install, Phase::Installing).await?;
+            Ok((services, began))
+        };
+        let (services, began) = driven.run(work).await?;
+        driven.installed().await?;
+        let summary = format!(
+            "Moved {what} from {from} to {to}, held for {}. The old data stays on {from}, and is not used again.",
+            seconds(began.elapsed())
+        );
+        Ok(VolumeDone { summary, services })
+    }
+}
+
+impl Ends<'_> {
+    /// Measures a volume on the source, and checks what it would replace on the target.
+    async fn measure(&mut self, name: &str, request: &VolumeMove) -> Result<v1::VolumeReply> {
+        let (own, other) = tokio::try_join!(
+            self.source
+                .ask(recorded(self.state, name, Kind::Measure(NOTHING))),
+            self.target.ask(any_copy(name, Kind::Measure(NOTHING)))
+        )?;
+        if other.files > 0 && !request.replace {
+            return Err(VolumeError::Unconfirmed(format!(
+                "{} already has a volume {name} with {} files ({}), which the cluster does not use. The move deletes \
+                 them.",
+                self.target.hostname,
+                other.files,
+                size(other.bytes)
+            )));
+        }
+        Ok(own)
+    }
+
+    async fn stage(
+        &mut self,
+        operation: &Operation,
+        found: Vec<v1::VolumeReply>,
+        bytes: u64,
+    ) -> Result<()> {
+        for (name, found) in operation.volumes.iter().zip(found) {
+            let request = v1::VolumeRequest {
+                labels: found.labels,
+                ..staged(operation, name, Kind::Stage(NOTHING))
+            };
+            let disk = self.target.ask(request).await?;
+            self.target.check_room(&disk, bytes)?;
+        }
+        Ok(())
+    }
+
+    /// One pass over all volumes. The source remembers what it has sent before.
+    async fn copy(&mut self, operation: &Operation, pack: v1::VolumePack) -> Result<()> {
+        let (source, target) = (&mut self.source, &mut self.target);
+        for name in &operation.volumes {
+            target
+                .send(staged(operation, name, Kind::Unpack(NOTHING)))
+                .await?;
+            source
+                .send(recorded(self.state, name, Kind::Pack(pack)))
+                .await?;
+            let output = target.link.output.clone();
+            let relayed = async {
+                let relayed = source.link.input.relay(&output).await;
+                // If the target takes no more, its reply has the reason.
+                match relayed.map_err(|error| blame(&source.hostname, &error))? {
+                    Ok(_) => source.reply().await,
+                    Err(_) => std::future::pending().await,
+                }
+            };
+            tokio::try_join!(relayed, target.reply())?;
+        }
+        Ok(())
+    }
+}

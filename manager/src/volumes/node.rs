@@ -1,0 +1,120 @@
+//! The requests of a manager to a node about its volumes.
+
+use std::io;
+
+use swarmlet_core::model::{NodeId, Operation, Task};
+use swarmlet_core::operations::hostname;
+use swarmlet_core::state::State;
+use swarmlet_proto::bulk::{self, Link};
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::volume_request::Kind;
+use tokio_util::sync::DropGuard;
+
+use super::{Result, VolumeError, Volumes, failed, size};
+
+/// Space that a copy leaves free, so that the node's other tasks can still write.
+const RESERVE_BYTES: u64 = 128 << 20;
+
+/// The payload of a request that has none.
+pub(super) const NOTHING: v1::VolumeNothing = v1::VolumeNothing {};
+
+/// A connection to a node. Dropping it also ends blocking code that uses a part of it.
+pub(super) struct NodeLink {
+    pub(super) hostname: String,
+    pub(super) link: Link,
+    pub(super) guard: DropGuard,
+}
+
+impl Volumes {
+    pub(super) async fn connect(&self, node: &NodeId) -> Result<NodeLink> {
+        let state = self.raft.state();
+        let hostname = hostname(&state, node);
+        if state.node(node).is_some_and(|it| it.description.schema < 2) {
+            return Err(failed(format_args!(
+                "the version of swarmlet on {hostname} cannot copy volumes: upgrade it"
+            )));
+        }
+        let link = self.bulk.connect(node, &hostname).await?;
+        Ok(NodeLink {
+            hostname,
+            guard: link.guard(),
+            link,
+        })
+    }
+}
+
+impl NodeLink {
+    pub(super) async fn send(&mut self, request: v1::VolumeRequest) -> Result<()> {
+        let kind = Some(v1::bulk_request::Kind::Volume(request));
+        let sent = self.link.output.send(&v1::BulkRequest { kind }).await;
+        sent.map_err(|error| blame(&self.hostname, &error))
+    }
+
+    pub(super) async fn reply(&mut self) -> Result<v1::VolumeReply> {
+        let reply = self.link.input.message().await;
+        reply.map_err(|error| blame(&self.hostname, &error))
+    }
+
+    pub(super) async fn ask(&mut self, request: v1::VolumeRequest) -> Result<v1::VolumeReply> {
+        self.send(request).await?;
+        self.reply().await
+    }
+
+    /// Refuses data of this size if the disk that `staged` describes has no room for it.
+    pub(super) fn check_room(&self, staged: &v1::VolumeReply, bytes: u64) -> Result<()> {
+        match has_room(staged, bytes) {
+            true => Ok(()),
+            false => Err(failed(format_args!(
+                "{} has {} free, but needs {} for the data and a reserve: free some space, or choose another node",
+                self.hostname,
+                size(staged.free_bytes),
+                size(bytes.saturating_add(RESERVE_BYTES))
+            ))),
+        }
+    }
+}
+
+pub(super) fn has_room(disk: &v1::VolumeReply, bytes: u64) -> bool {
+    disk.free_bytes >= bytes.saturating_add(RESERVE_BYTES)
+}
+
+/// Names the node in an error of its link.
+pub(super) fn blame(hostname: &str, error: &io::Error) -> VolumeError {
+    match bulk::is_broken(error) {
+        true => failed(format_args!("the connection to {hostname} broke")),
+        false => failed(format_args!("on {hostname}: {error}")),
+    }
+}
+
+/// A request about any volume of a name.
+pub(super) fn any_copy(volume: &str, kind: Kind) -> v1::VolumeRequest {
+    v1::VolumeRequest {
+        kind: Some(kind),
+        volume: volume.to_owned(),
+        ..v1::VolumeRequest::default()
+    }
+}
+
+/// A request that reads the recorded copy of a volume. Another volume of that name, such as an empty one, is refused.
+pub(super) fn recorded(state: &State, volume: &str, kind: Kind) -> v1::VolumeRequest {
+    let identity = state.volume(volume).and_then(|it| it.identity.clone());
+    v1::VolumeRequest {
+        identity: Some(identity.unwrap_or_default()),
+        ..any_copy(volume, kind)
+    }
+}
+
+/// A request about the data that an operation brings.
+pub(super) fn staged(operation: &Operation, volume: &str, kind: Kind) -> v1::VolumeRequest {
+    v1::VolumeRequest {
+        operation: operation.id.to_string(),
+        ..any_copy(volume, kind)
+    }
+}
+
+pub(super) fn program(task: &Task, command: &str) -> v1::VolumeProgram {
+    v1::VolumeProgram {
+        task_id: task.id.to_string(),
+        command: command.to_owned(),
+    }
+}

@@ -1,0 +1,44 @@
+//! Converts operations on volumes.
+
+use swarmlet_core::model::{
+    Operation, OperationAction, OperationKind, OperationPhase, OperationStep,
+};
+
+use super::field::{mirrored, record};
+use crate::v1;
+
+record!(Operation {
+    id, version, kind, volumes, phase, error, is_tidy;
+    source = source_id, target = target_id, since = since_ms, renewed_at = renewed_at_ms,
+    held_at = held_at_ms, max_stop = max_stop_ns
+});
+record!(OperationStep {
+    id,
+    action,
+    error,
+    identities
+});
+mirrored!(OperationKind {
+    Backup,
+    Restore,
+    Move
+});
+mirrored!(OperationPhase {
+    Preparing,
+    Stopping,
+    Stopped,
+    Installing,
+    Succeeded,
+    Failed
+});
+mirrored!(OperationAction {
+    Renew,
+    Hold,
+    Confirm,
+    Install,
+    Succeed,
+    Abort,
+    Abandon,
+    Tidy,
+    Forget
+});
