@@ -32,6 +32,17 @@ impl Client {
         }
     }
 
+    /// Whether an instance has been terminated completely. One that is shutting down may still write.
+    pub async fn has_ended(&self, instance: &str) -> Result<bool> {
+        match self.describe(instance).await {
+            Err(error) if error.is("InvalidInstanceID.NotFound") => Ok(true),
+            answer => Ok(answer?
+                .all("instanceState/name")
+                .iter()
+                .all(|state| state == "terminated")),
+        }
+    }
+
     /// The zone of an instance; `None` if the instance does not have this address.
     pub async fn zone_of(&self, instance: &str, address: IpAddr) -> Result<Option<String>> {
         let answer = self.describe(instance).await?;

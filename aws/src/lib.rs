@@ -22,6 +22,7 @@ mod metadata;
 mod notices;
 mod proof;
 mod record;
+mod recovery;
 mod s3;
 mod signature;
 pub mod store;

@@ -133,6 +133,12 @@ impl ClusterRecord {
             .ok_or_else(|| AwsError::malformed("digest of the cluster's root"))
     }
 
+    /// Names this incarnation of this cluster in the path of a parameter.
+    pub(crate) fn epoch(&self) -> String {
+        let root: String = self.root.chars().take(16).collect();
+        format!("{root}-{}", self.incarnation)
+    }
+
     /// Whether both have the same root.
     #[must_use]
     pub fn is_same_cluster(&self, other: &Self) -> bool {

@@ -10,16 +10,16 @@ mod usage_error;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches};
 
-use crate::args::{Cli, Command, with_examples};
+use crate::args::{Cli, ClusterCommand, ClusterRestoreArgs, Command, with_examples};
 use crate::client::warn_of_stale;
 use crate::commands::stack::name::Prefer;
 use crate::progress::Failed;
-use crate::remote::SocketFrom;
+use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;
 use crate::{commands, output, top};
 
@@ -145,6 +145,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
         Command::Context(command) => commands::context::run(command, &target)?,
+        Command::Cluster(ClusterCommand::Restore(args)) => restore(&args, &target)?,
         Command::Cluster(command) => one_thread()?
             .block_on(async { commands::cluster::run(command, &target.connect().await?).await })?,
         Command::Node(command) => {
@@ -181,6 +182,21 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// With a key, this machine may be a new host whose daemon has to be started.
+fn restore(args: &ClusterRestoreArgs, target: &Target) -> Result<()> {
+    let request = commands::cluster_backup::request(args)?;
+    #[cfg(target_os = "linux")]
+    if !request.key.is_empty() && target.chosen_hosts()?.is_empty() {
+        return one_thread()?.block_on(crate::host::restore::run(args, request, &target.socket));
+    }
+    one_thread()?.block_on(async {
+        let client = target.connect().await.context(
+            "cannot restore (on a new host, give the backup key with --key-file or SWARMLET_BACKUP_KEY)",
+        )?;
+        commands::cluster_backup::restore(args, request, &client).await
+    })
 }
 
 fn completion(shell: clap_complete::Shell) -> Result<()> {

@@ -22,7 +22,7 @@ pub(crate) const WORKER: &str = "This node is not a swarm manager. Worker nodes 
 
 /// Maximum time that a call waits for a node that is starting or changing its role. Longer than
 /// these take, and no longer than a user waits for a reply without a leader.
-const SETTLE_WAIT: Duration = Duration::from_millis(1700);
+pub(crate) const SETTLE_WAIT: Duration = Duration::from_millis(1700);
 
 /// Forwards a call to the manager, or refuses it.
 pub(crate) async fn control(State(views): State<Views>, request: Request) -> Response {

@@ -7,6 +7,7 @@
 
 mod admission;
 mod advertise;
+mod backups;
 mod balancer;
 mod core_dump;
 mod daemon;

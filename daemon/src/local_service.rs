@@ -28,9 +28,11 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
     let balancer = LocalBalancerService {
         views: views.clone(),
     };
+    let backups = crate::backups::server(daemon.clone());
     let local = LocalServer::new(LocalService { daemon })
         .max_decoding_message_size(swarmlet_proto::REQUEST_LIMIT_BYTES);
     Routes::new(local)
+        .add_service(backups)
         .add_service(LocalBalancerServer::new(balancer))
         .into_axum_router()
         .route(
@@ -138,6 +140,7 @@ impl Local for LocalService {
         let options = InitOptions {
             advertise: request.advertise_addr,
             availability: availability(&request.availability)?,
+            origin: None,
             spec: match request.spec {
                 Some(spec) => ClusterSpec::try_from(spec)?,
                 None => ClusterSpec::default(),

@@ -47,7 +47,7 @@ use crate::network;
 use crate::record::NodeRecord;
 use crate::renew;
 use crate::view::{Active, Phase};
-pub(crate) use init::InitOptions;
+pub(crate) use init::{InitOptions, Origin};
 
 /// How long `init` waits for the node to be ready. This usually takes fifty milliseconds. With an
 /// address of another machine the node never gets ready, and a user who mistyped the address should

@@ -21,6 +21,12 @@ variable "zones" {
   default     = ["a", "b", "c"]
 }
 
+variable "backup_bucket" {
+  description = "Name of an existing bucket. With it, a group that has lost all hosts restores its backup. See ../backups.md."
+  type        = string
+  default     = ""
+}
+
 data "aws_caller_identity" "current" {}
 
 data "aws_region" "current" {}
@@ -32,6 +38,9 @@ locals {
   arn         = "arn:${data.aws_partition.current.partition}:"
   host_policy = replace(file("${path.module}/host-policy.json"), "arn:aws:", local.arn)
   ci_policy   = replace(file("${path.module}/ci-policy.json"), "arn:aws:", local.arn)
+
+  restores     = var.backup_bucket != ""
+  restore_from = local.restores ? " --restore-from s3://${var.backup_bucket}/prod" : ""
 }
 
 # Network
@@ -168,6 +177,30 @@ resource "aws_iam_instance_profile" "host" {
   role = aws_iam_role.host.name
 }
 
+# Backups
+
+# The policy of the SSM agent reads every parameter. Only roles with kms:Decrypt on this key can read the backup key.
+resource "aws_kms_key" "backup_key" {
+  count       = local.restores ? 1 : 0
+  description = "Encrypts the parameter /swarmlet/prod/backup-key"
+}
+
+resource "aws_kms_alias" "backup_key" {
+  count         = local.restores ? 1 : 0
+  name          = "alias/swarmlet-prod"
+  target_key_id = aws_kms_key.backup_key[0].key_id
+}
+
+resource "aws_iam_role_policy" "backups" {
+  for_each = toset(local.restores ? ["backup", "restore"] : [])
+  name     = each.key
+  role     = aws_iam_role.host.name
+  policy = replace(
+    replace(file("${path.module}/${each.key}-policy.json"), "arn:aws:", local.arn),
+    "example-backups", var.backup_bucket
+  )
+}
+
 # Hosts
 
 data "aws_ssm_parameter" "image" {
@@ -182,7 +215,7 @@ resource "aws_launch_template" "host" {
 
   user_data = base64encode(<<-END
     #!/bin/sh
-    curl -fsSL ${var.release}/install.sh | sh -s -- --docker && swarmlet join --aws prod
+    curl -fsSL ${var.release}/install.sh | sh -s -- --docker && swarmlet join --aws prod${local.restore_from}
   END
   )
 
@@ -243,7 +276,12 @@ resource "aws_autoscaling_group" "hosts" {
     propagate_at_launch = true
   }
 
-  depends_on = [aws_iam_role_policy.host, aws_iam_role_policy_attachment.ssm_agent]
+  depends_on = [
+    aws_iam_role_policy.host,
+    aws_iam_role_policy.backups,
+    aws_iam_role_policy_attachment.ssm_agent,
+    aws_kms_alias.backup_key,
+  ]
 }
 
 # swarmlet completes only the termination hook with this name.

@@ -1,6 +1,7 @@
 //! Errors of starting a manager, joining it to the cluster, and removing it.
 
 use swarmlet_core::apply::Rejection;
+use swarmlet_core::restore::RestoreError;
 use swarmlet_proto::identity::IdentityError;
 use swarmlet_proto::tls::TlsError;
 
@@ -32,6 +33,9 @@ pub enum ManagerError {
     /// The cluster's first log entry was rejected.
     #[error("the new cluster's state was refused")]
     Rejected(#[from] Rejection),
+    /// A backup cannot be the first state.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
     /// The set of voters could not be changed.
     #[error(transparent)]
     Members(#[from] MembersError),

@@ -10,6 +10,7 @@
 //! - `roles`, `notices` and `aws`: replace managers and hosts that go away
 //! - `notifier`: posts failures to the user's URL
 //! - `autoscaler`: changes the number of tasks with their load
+//! - `cluster_backup`, `cluster_restore` and `returning`: back up the state, and restore it with its volumes
 //! - `control`: the API of the command line
 //! - `logs`: collects container logs from the agents, which show `tickets`
 //! - `events`: tells what happened to the cluster
@@ -31,6 +32,7 @@ mod aws;
 mod bulk;
 mod ca;
 mod cluster_backup;
+mod cluster_restore;
 mod consistency;
 mod control;
 #[cfg(test)]
@@ -56,6 +58,7 @@ pub mod raft;
 mod random;
 mod recovery;
 mod request;
+mod returning;
 mod revocation;
 mod roles;
 mod scheduled;
@@ -65,6 +68,8 @@ mod tickets;
 mod volumes;
 
 pub use ca::CaError;
+pub use cluster_backup::{Backup, BackupSource};
+pub use cluster_restore::{RestoreMode, check_confirmed};
 pub use control::ResolveImage;
 pub use error::ManagerError;
 pub use manager::{Manager, ManagerConfig};

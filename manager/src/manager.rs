@@ -26,11 +26,13 @@ use swarmlet_proto::v1::logs_server::LogsServer;
 use swarmlet_proto::v1::notices_server::NoticesServer;
 use swarmlet_proto::v1::notifications_server::NotificationsServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
+use swarmlet_proto::v1::restores_server::RestoresServer;
 use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 
 use crate::access::{self, Gate};
 use crate::bulk::BulkService;
 use crate::ca::CaService;
+use crate::cluster_backup::RestoresService;
 use crate::control::{ControlService, ResolveImage};
 use crate::dialer::Dialer;
 use crate::dispatcher::collector::{self, Collector};
@@ -49,6 +51,7 @@ use crate::notifier::{self, NotificationsService};
 use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
+use crate::returning::{Failures, Fetcher};
 use crate::scheduled::ScheduleService;
 use crate::volumes::Volumes;
 use crate::{acme, autoscaler, aws, consistency, revocation, roles};
@@ -126,12 +129,24 @@ pub(crate) struct Inner {
     exec: ExecService,
     bulk: BulkService,
     volumes: Volumes,
+    pub(crate) return_failures: Failures,
     /// Whether an earlier request timed out while waiting for a leader.
     leaderless: Arc<AtomicBool>,
     features: &'static [Feature],
     resolve_image: Arc<OnceLock<ResolveImage>>,
     stop: CancellationToken,
     tasks: Mutex<JoinSet<()>>,
+}
+
+impl Inner {
+    fn fetcher(&self) -> Fetcher {
+        Fetcher {
+            raft: self.raft.clone(),
+            volumes: self.volumes.clone(),
+            node: self.identities.identity().node.clone(),
+            failures: self.return_failures.clone(),
+        }
+    }
 }
 
 impl Manager {
@@ -164,6 +179,7 @@ impl Manager {
         let bulk = BulkService::new(own, raft.clone(), dialer.clone(), sessions.clone());
         let key = crate::cluster_backup::key;
         let inner = Inner {
+            return_failures: Failures::default(),
             volumes: Volumes::new(
                 raft.clone(),
                 dialer.clone(),
@@ -216,6 +232,7 @@ impl Manager {
             inner.dialer.clone(),
             stop(),
         ));
+        tasks.spawn(inner.fetcher().run(stop()));
         tasks.spawn(inner.volumes.clone().run_errands());
         tasks.spawn(roles::run(raft.clone(), stop()));
         tasks.spawn(revocation::run(inner.identities.clone(), raft, stop()));
@@ -249,6 +266,7 @@ impl Manager {
             .add_service(BackupSchedulesServer::new(ScheduleService(
                 inner.raft.clone(),
             )))
+            .add_service(RestoresServer::new(self.restores()))
             .add_service(DispatcherServer::new(dispatcher))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
             .add_service(self.notifications_server())
@@ -348,6 +366,14 @@ impl Manager {
             reader: Arc::default(),
         };
         PeerServer::new(service).max_decoding_message_size(MAX_REPORT_BYTES)
+    }
+
+    /// The leader's side of a restore.
+    pub(crate) fn restores(&self) -> RestoresService {
+        RestoresService {
+            raft: self.inner.raft.clone(),
+            features: self.inner.features,
+        }
     }
 
     /// The control API, the same on the cluster port and on the local socket.

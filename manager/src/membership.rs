@@ -200,7 +200,7 @@ async fn init_cluster(
     Ok(())
 }
 
-fn first_identity(
+pub(crate) fn first_identity(
     root: &RootCa,
     cluster: &ClusterId,
     node: &NodeId,
@@ -241,7 +241,7 @@ fn first_cluster(
     })
 }
 
-fn first_node(config: &ManagerConfig, request: &BootstrapRequest, id: NodeId) -> Node {
+pub(crate) fn first_node(config: &ManagerConfig, request: &BootstrapRequest, id: NodeId) -> Node {
     Node {
         id,
         version: Version::default(),

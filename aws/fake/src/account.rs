@@ -27,6 +27,8 @@ pub struct Account {
     pub buckets: BTreeMap<String, Bucket>,
     /// The parameters of SSM.
     pub parameters: BTreeMap<String, String>,
+    /// The KMS key of each parameter of the type `SecureString`.
+    pub kms_keys: BTreeMap<String, String>,
     /// So many reads of a parameter find none, as if all came before its creation.
     pub early_reads: u32,
     /// The commands of SSM. A test carries them out.

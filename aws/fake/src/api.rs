@@ -9,6 +9,11 @@ use crate::account::{Account, Invocation, LIFECYCLE, Target};
 
 const DOCUMENT: &str = include_str!("../../../docs/aws/deploy-document.json");
 
+const RESTORE_POLICY: &str = include_str!("../../../docs/aws/restore-policy.json");
+
+/// The KMS key of a `SecureString` that names none.
+const DEFAULT_KEY: &str = "alias/aws/ssm";
+
 const DELETED: &str = "arn:deleted";
 
 /// The body, or an error code.
@@ -18,7 +23,10 @@ impl Account {
     pub(crate) fn carry_out(&mut self, action: &str, caller: &str, input: &Value) -> Answer {
         let text = |name: &str| input[name].as_str().ok_or("MissingParameter");
         match action.split_once(':').unwrap() {
-            ("ssm", action) => self.ssm(action, input).map(|answer| answer.to_string()),
+            ("ssm", action) => {
+                self.check_kms(action, caller, input)?;
+                self.ssm(action, input).map(|answer| answer.to_string())
+            }
             ("autoscaling", action) => self.group(action, input),
             (_, "GetCallerIdentity") => {
                 let instance = &self.instances[caller];
@@ -125,6 +133,32 @@ impl Account {
         }
     }
 
+    /// Only the role `host` has the policy for restores. Every role may use the default key of SSM.
+    fn check_kms(&self, action: &str, caller: &str, input: &Value) -> Result<(), &'static str> {
+        let (key, needed) = match action {
+            "PutParameter" => (input["KeyId"].as_str(), "kms:Encrypt"),
+            "GetParameter" => {
+                let key = input["Name"]
+                    .as_str()
+                    .and_then(|name| self.kms_keys.get(name));
+                (key.map(String::as_str), "kms:Decrypt")
+            }
+            _ => return Ok(()),
+        };
+        let Some(key) = key.filter(|key| *key != DEFAULT_KEY) else {
+            return Ok(());
+        };
+        let names = |text: &str| RESTORE_POLICY.contains(&format!("\"{text}\""));
+        let has_policy = self
+            .instances
+            .get(caller)
+            .is_some_and(|it| it.role == "host");
+        match has_policy && names(key) && names(needed) && !self.denied.contains(needed) {
+            true => Ok(()),
+            false => Err("AccessDeniedException"),
+        }
+    }
+
     fn ssm(&mut self, action: &str, input: &Value) -> Result<Value, &'static str> {
         let text = |pointer| {
             input
@@ -137,6 +171,12 @@ impl Account {
                 self.early_reads -= 1;
                 Err("ParameterNotFound")
             }
+            "GetParameter"
+                if self.kms_keys.contains_key(text("/Name")?)
+                    && input["WithDecryption"] != true =>
+            {
+                Ok(json!({"Parameter": {"Value": "encrypted"}}))
+            }
             "GetParameter" => Ok(
                 json!({"Parameter": {"Value": self.parameters.get(text("/Name")?).ok_or("ParameterNotFound")?}}),
             ),
@@ -146,6 +186,10 @@ impl Account {
                 Err("ParameterAlreadyExists")
             }
             "PutParameter" => {
+                if input["Type"] == "SecureString" {
+                    let key = text("/KeyId").unwrap_or(DEFAULT_KEY).to_owned();
+                    self.kms_keys.insert(text("/Name")?.to_owned(), key);
+                }
                 self.parameters
                     .insert(text("/Name")?.to_owned(), text("/Value")?.to_owned());
                 Ok(json!({}))

@@ -5,14 +5,22 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use swarmlet_core::model::{Cidr, Role};
 
+use super::cluster_backup::{ClusterBackupArgs, ClusterRestoreArgs};
+
 /// `swarmlet cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    /// Back up services, secrets, configs, networks and certificates, without stopping anything
+    Backup(ClusterBackupArgs),
+    /// Print the key that opens the cluster's backups
+    BackupKey,
     /// List backups, or make a scheduled one now
     #[command(subcommand)]
     Backups(super::BackupsCommand),
     /// Show the settings as JSON
     Inspect,
+    /// Return this cluster to a backup, or bring a lost cluster back on a new host
+    Restore(ClusterRestoreArgs),
     /// Change settings
     Update(ClusterUpdateArgs),
 }

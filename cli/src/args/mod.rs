@@ -6,6 +6,7 @@
 mod backup_schedule;
 mod certificate;
 mod cluster;
+mod cluster_backup;
 mod engine;
 mod events;
 mod examples;
@@ -42,6 +43,7 @@ use crate::remote::{SocketFrom, SshHost, Target};
 pub(crate) use backup_schedule::BackupsCommand;
 pub(crate) use certificate::{AuthorityArgs, CertificateCommand, RenewArgs};
 pub(crate) use cluster::{ClusterCommand, ClusterUpdateArgs, JoinTokenArgs, RoleArg};
+pub(crate) use cluster_backup::{ClusterBackupArgs, ClusterRestoreArgs};
 pub(crate) use engine::{EngineEditFlags, EngineFlags, NewEngineFlags};
 pub(crate) use events::EventsArgs;
 pub(crate) use examples::with_examples;
@@ -177,7 +179,7 @@ pub(crate) enum Command {
     /// Manage the hosts that commands connect to by default
     #[command(subcommand)]
     Context(ContextCommand),
-    /// Show or change the cluster's settings
+    /// Show or change the cluster's settings, back it up or restore it
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Manage nodes

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use swarmlet_proto::v1;
 
-use crate::client::{Client, ClientError, call};
+use crate::client::{Client, call};
 use crate::output::print;
 
 /// Prints the key.
@@ -11,7 +11,7 @@ use crate::output::print;
 /// # Errors
 /// An error for the user.
 pub(crate) async fn show(client: &Client) -> Result<()> {
-    let request = v1::ShowBackupKeyRequest { only_first: false };
+    let request = v1::ShowBackupKeyRequest::default();
     let answer = call(client.backups().show_backup_key(request)).await?;
     Ok(print(&format!("{}\n", answer.key))?)
 }
@@ -19,9 +19,11 @@ pub(crate) async fn show(client: &Client) -> Result<()> {
 /// Tells the user the key, unless a user has seen it before. Every command that writes or schedules backups ends with
 /// this. A failure is only a warning, because the command has done its work.
 pub(crate) async fn tell_once(client: &Client) {
-    let request = v1::ShowBackupKeyRequest { only_first: true };
-    let answer: Result<_, ClientError> = call(client.backups().show_backup_key(request)).await;
-    match answer {
+    let request = v1::ShowBackupKeyRequest {
+        only_first: true,
+        is_for_program: false,
+    };
+    match call(client.backups().show_backup_key(request)).await {
         Ok(answer) if answer.key.is_empty() => {}
         Ok(answer) => crate::message::lines(&format!(
             "\nThis key opens all backups of this cluster:\n\n    {}\n\nKeep it outside the cluster: \

@@ -15,8 +15,11 @@ use crate::output::{Row, Style, list, print};
 /// # Errors
 /// An error for the user.
 pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> {
-    if let ClusterCommand::Backups(command) = command {
-        return backup_schedule::run(command, client).await;
+    match command {
+        ClusterCommand::Backup(args) => return super::cluster_backup::backup(&args, client).await,
+        ClusterCommand::BackupKey => return super::backup_key::show(client).await,
+        ClusterCommand::Backups(command) => return backup_schedule::run(command, client).await,
+        _ => {}
     }
     let ClusterCommand::Update(args) = command else {
         let found = call(

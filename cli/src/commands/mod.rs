@@ -6,6 +6,7 @@ pub(crate) mod backup_schedule;
 pub(crate) mod certificate;
 mod change_node;
 pub(crate) mod cluster;
+pub(crate) mod cluster_backup;
 pub(crate) mod context;
 mod create;
 mod deploy;

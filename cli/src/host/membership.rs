@@ -121,7 +121,7 @@ fn print_alone(answer: &v1::InitResponse) -> Result<()> {
 
 /// Stops a daemon that was started for a request that failed. It would block the next attempt,
 /// which may use other settings.
-async fn undo_start<T, E>(
+pub(super) async fn undo_start<T, E>(
     answer: Result<T, E>,
     started: Started,
     client: &Client,

@@ -10,6 +10,7 @@ mod doctor;
 mod install;
 pub(crate) mod lb;
 mod membership;
+pub(crate) mod restore;
 mod start;
 
 use std::path::Path;

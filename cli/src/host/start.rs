@@ -122,6 +122,8 @@ fn spawn(socket: &Path, flags: &DaemonFlags) -> Result<(std::process::Child, Pat
         .arg("--socket")
         .arg(std::path::absolute(socket).context("invalid socket path")?)
         .args(flags.to_args())
+        // Tasks of the process runtime and core dumps must not find it there.
+        .env_remove(crate::commands::cluster_backup::KEY_VARIABLE)
         .stdin(Stdio::null())
         .stdout(output)
         .stderr(errors)

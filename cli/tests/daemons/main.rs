@@ -4,6 +4,7 @@
 // Helpers of tests are no tests by clippy's rules; a panic here is a failed test all the same.
 #![allow(clippy::unwrap_used)]
 
+mod backups;
 mod balancer;
 mod checks;
 mod cluster;

@@ -22,7 +22,7 @@ pub struct Restoration {
 /// The volumes that a cluster still has to fetch from the backup set from which it was restored on a new host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Returning {
-    /// The location of the set.
+    /// The location of the set, or the prefix of several. The newest backup of each volume there is used.
     pub set: String,
     /// Never empty.
     pub volumes: Vec<LostVolume>,

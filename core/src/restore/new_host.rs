@@ -10,7 +10,7 @@ use crate::state::State;
 /// What the leader does next about the volumes of a backup set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextReturn<'a> {
-    /// The volume needs no backup any more: it was restored or removed, or its node is back.
+    /// The volume needs no backup any more: it was restored or removed, or a ready node has it.
     End(&'a str),
     /// The volume's node is down or gone.
     Restore(&'a LostVolume),
@@ -92,7 +92,13 @@ pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
     let volumes = returning.into_iter().flat_map(|it| &it.volumes);
     volumes.filter_map(|lost| {
         let record = state.volume(&lost.name);
-        if record.is_none_or(|record| record.node != lost.node) {
+        let Some(record) = record.filter(|record| record.node == lost.node) else {
+            return Some(NextReturn::End(&lost.name));
+        };
+        // The host has joined again, or is the new host. Its data is newer than the backup.
+        let identity = record.identity.as_deref();
+        let mut copies = state.copies_of(&lost.name);
+        if copies.any(|(node, copy)| node.is_ready() && Some(copy.identity.as_str()) == identity) {
             return Some(NextReturn::End(&lost.name));
         }
         match state.node(&lost.node).map(|node| node.status.state) {

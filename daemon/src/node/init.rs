@@ -3,7 +3,9 @@
 use anyhow::{Context, Result};
 use swarmlet_agent::describe;
 use swarmlet_core::model::{Availability, ClusterSpec};
-use swarmlet_manager::{BootstrapRequest, Manager};
+use swarmlet_manager::{Backup, BootstrapRequest, Manager, ManagerConfig};
+use swarmlet_proto::identity::Identity;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::machine::{ENGINE_PATIENCE, engine, facts, record};
@@ -15,14 +17,20 @@ use crate::network::{check_pool, try_port};
 use crate::record::NodeRecord;
 use crate::settings::Settings;
 
-/// The Raft id of a cluster's first manager.
-const FIRST_RAFT_ID: u64 = 1;
-
 /// The parameters of `init`.
 pub(crate) struct InitOptions {
     pub(crate) advertise: String,
     pub(crate) availability: Availability,
     pub(crate) spec: ClusterSpec,
+    /// Present if the cluster continues from a backup.
+    pub(crate) origin: Option<Box<Origin>>,
+}
+
+/// The backup from which a new host restores its cluster.
+pub(crate) struct Origin {
+    pub(crate) backup: Backup,
+    /// The host's EC2 instance and its zone.
+    pub(crate) instance: Option<(String, String)>,
 }
 
 impl Node {
@@ -54,9 +62,10 @@ impl Node {
             description: describe(&facts, runtime.as_ref()).await,
         };
         let config = manager_config(layout, &record);
-        let (manager, identity) = Manager::bootstrap(config, request).await?;
+        let (manager, identity) = first_manager(config, request, options.origin).await?;
         let record = NodeRecord {
-            raft_id: Some(FIRST_RAFT_ID),
+            raft_id: Some(manager.raft().raft_id()),
+            incarnation: manager.raft().incarnation(),
             votes: true,
             aws_cluster,
             ..record
@@ -98,6 +107,22 @@ impl Node {
     }
 }
 
+async fn first_manager(
+    config: ManagerConfig,
+    request: BootstrapRequest,
+    origin: Option<Box<Origin>>,
+) -> Result<(Manager, Identity)> {
+    let Some(origin) = origin else {
+        return Ok(Manager::bootstrap(config, request).await?);
+    };
+    let Origin { backup, instance } = *origin;
+    let (manager, identity) = Manager::from_backup(config, request, &backup, instance).await?;
+    let mut leadership = manager.raft().watch_leadership();
+    // The only voter elects itself within milliseconds. If it is late, the first request waits for it.
+    let _ = timeout(SETTLE, leadership.wait_for(|now| now.is_self)).await;
+    Ok((manager, identity))
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -126,6 +151,7 @@ mod tests {
             advertise: address.to_string(),
             availability: Availability::Active,
             spec: ClusterSpec::default(),
+            origin: None,
         };
         // The record is written to this path first.
         fs::create_dir(dir.path().join("node.json.new")).unwrap();
@@ -155,6 +181,7 @@ mod tests {
             advertise: "192.0.2.1".to_owned(),
             availability: Availability::Active,
             spec: ClusterSpec::default(),
+            origin: None,
         };
         let layout = Layout::new(dir.path().to_owned());
         let created = Node::init(&layout, settings, options).await;

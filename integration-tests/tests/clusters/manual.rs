@@ -43,6 +43,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/standalone.md", RunsAfter(AS_IT_IS)),
     ("docs/troubleshooting.md", RunsAfter(AS_IT_IS)),
     ("docs/operation.md", RunsAfter(AS_IT_IS)),
+    ("docs/backups.md", RunsAfter(AS_IT_IS)),
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
         "docs/aws.md",

@@ -55,3 +55,18 @@ pub(crate) fn write<W: Write>(state: &State, output: W) -> io::Result<(W, Summar
     writer.write_all(&Zeroizing::new(swarmlet_proto::encode_snapshot(state)))?;
     writer.finish()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected value is from Python's `hmac` and a separate Bech32 encoder.
+    #[test]
+    fn a_root_key_always_gives_the_same_backup_key() {
+        assert_eq!(
+            *derive(b"root").to_text(),
+            "AGE-SECRET-KEY-162FLG0ED9YSMX6RREVV707VW3ZSUJL9FD5RWLH6RYYV5FEHRLTYS472WYY"
+        );
+        assert_ne!(derive(b"root").public(), derive(b"other").public());
+    }
+}

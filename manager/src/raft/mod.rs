@@ -82,6 +82,7 @@ pub use self::incarnation::Superseded;
 pub use self::leadership::Leadership;
 pub use self::quorum_check::QuorumCheck;
 pub use self::recovery::go_on_alone;
+pub(crate) use self::recovery::start_from;
 pub use self::server::RaftService;
 
 use self::batch::{Batcher, DEADLINE, from_fatal};

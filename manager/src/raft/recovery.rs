@@ -10,6 +10,7 @@
 //! having time to say so, and a newly elected leader would keep them as well.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use openraft::{EntryPayload, Membership};
@@ -32,10 +33,37 @@ pub fn go_on_alone(dir: &Path, raft_id: u64, survivor: &Survivor) -> Result<Stat
     let files = storage::reopen(dir, raft_id)?;
     let (state, last) = everything(dir, &files)?;
     let state = recovery::go_on_alone(&state, survivor)?;
+    save_alone(&files, last, raft_id, survivor.address, &state)?;
+    Ok(state)
+}
+
+/// Gives a new manager in `dir` a restored state, with which it will start as the only voter. The manager must have
+/// elected itself once, and must not be running. This blocks until everything is on the disk.
+///
+/// # Errors
+///
+/// [`RaftError`]. Nothing has changed then.
+pub(crate) fn start_from(
+    dir: &Path,
+    raft_id: u64,
+    address: SocketAddr,
+    state: &State,
+) -> Result<(), RaftError> {
+    let files = storage::reopen(dir, raft_id)?;
+    let (_, last) = everything(dir, &files)?;
+    save_alone(&files, last, raft_id, address, state)
+}
+
+fn save_alone(
+    files: &Files,
+    last: LogId,
+    raft_id: u64,
+    address: SocketAddr,
+    state: &State,
+) -> Result<(), RaftError> {
     // The snapshot carries the leader of the last entry, so that the vote on disk is of the same or a later term.
     let last = LogId::new(last.leader_id, state.version().0);
     let voters = BTreeSet::from([raft_id]);
-    let address = survivor.address;
     let peers = BTreeMap::from([(raft_id, Peer { address })]);
     let membership = Membership::new(vec![voters], peers);
     let meta = SnapshotMeta {
@@ -43,9 +71,8 @@ pub fn go_on_alone(dir: &Path, raft_id: u64, survivor: &Survivor) -> Result<Stat
         last_membership: StoredMembership::new(Some(last), membership),
         snapshot_id: last.to_string(),
     };
-    let bytes = swarmlet_proto::encode_snapshot(&state);
-    files.snapshots.save(&meta, &bytes)?;
-    Ok(state)
+    let bytes = swarmlet_proto::encode_snapshot(state);
+    files.snapshots.save(&meta, &bytes)
 }
 
 /// Returns the state after all entries, and the last entry.

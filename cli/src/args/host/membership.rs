@@ -108,6 +108,15 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) default_addr_pool: Cidr,
+    /// With --aws: restore the cluster from its newest backup there, once EC2 confirms that all managers are terminated
+    #[arg(
+        long,
+        value_name = "s3://BUCKET/PREFIX",
+        requires = "aws",
+        conflicts_with = "remotes",
+        help_heading = "AWS"
+    )]
+    pub(crate) restore_from: Option<swarmlet_core::model::Location>,
     /// With --aws: how long to keep trying
     #[arg(
         long,

@@ -24,7 +24,7 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | all managers were terminated | joining hosts say how to restore a backup or to start anew, and keep trying |
+//! | all managers were terminated | with --restore-from, see `recover.rs`; otherwise joining hosts say how to restore a backup or to start anew, and keep trying |
 //! | the parameter is deleted | the leader creates it again within a minute |
 //! | a host was off while all managers were replaced | it reads their addresses from the parameter |
 //! | a clock is wrong | requests are signed with the time from the answers of AWS |
@@ -41,6 +41,7 @@ use swarmlet_proto::token::{JoinToken, ca_digest};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
+use super::recover::{self, Recovery};
 use crate::args::host::JoinArgs;
 use crate::client::{Client, call_within};
 use crate::host::membership::{JOIN_DEADLINE, request_leave};
@@ -80,6 +81,9 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
         ..ClusterSpec::default()
     };
     spec.validate()?;
+    args.restore_from
+        .iter()
+        .try_for_each(recover::check_bucket)?;
     let (client, _) = start::ensure(socket, &args.daemon).await?;
     // A host that was restored from a backup still has to complete its launch hook.
     if client.info().await?.state != "inactive"
@@ -104,6 +108,9 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
                 print(&format!("This node {verb} the cluster {name}.\n"))?;
                 if let Err(error) = joiner.confirm().await {
                     eprintln!("WARNING: cannot complete the lifecycle hook {LAUNCH_HOOK}: {error}");
+                }
+                if joiner.offered.is_some() && args.restore_from.is_some() {
+                    recover::store_key(name, aws, &joiner.daemon().await?).await?;
                 }
                 return Ok(());
             }
@@ -161,6 +168,21 @@ impl Joiner<'_> {
         // The answer to an earlier attempt may have been lost.
         if client.info().await?.state == "active" {
             return Ok("joined");
+        }
+        if let Some(from) = &self.args.restore_from
+            // If EC2 does not answer, the managers may.
+            && self.aws.has_lost_all(&record).await.is_ok_and(|has| has)
+        {
+            let recovery = Recovery {
+                name: self.name,
+                from,
+                aws: self.aws,
+                metadata: self.metadata,
+                client: &client,
+            };
+            let restored = recovery.run(&record, self.first_node().await?).await;
+            restored.context("all its managers were terminated")?;
+            return Ok("restored");
         }
         let request = v1::LocalJoinRequest {
             aws_cluster: Some(self.name.to_string()),
@@ -252,15 +274,8 @@ impl Joiner<'_> {
             ..self.spec.clone()
         };
         let request = v1::InitRequest {
-            advertise_addr: self
-                .args
-                .advertise_addr
-                .clone()
-                .or(self.metadata.address().await?)
-                .unwrap_or_default(),
-            availability: Availability::from(self.args.availability).to_string(),
             spec: Some((&spec).into()),
-            force_new_cluster: false,
+            ..self.first_node().await?
         };
         let answer = call_within(JOIN_DEADLINE, self.daemon().await?.local().init(request)).await?;
         let manager = RecordedManager {
@@ -271,6 +286,16 @@ impl Joiner<'_> {
             answer.worker_token.parse::<JoinToken>()?.ca_digest,
             manager,
         ))
+    }
+
+    /// The address and the availability of this host as the first manager.
+    async fn first_node(&self) -> Result<v1::InitRequest> {
+        let given = self.args.advertise_addr.clone();
+        Ok(v1::InitRequest {
+            advertise_addr: given.or(self.metadata.address().await?).unwrap_or_default(),
+            availability: Availability::from(self.args.availability).to_string(),
+            ..Default::default()
+        })
     }
 
     async fn discard(&mut self) -> Result<()> {
@@ -298,8 +323,8 @@ impl Joiner<'_> {
         }
         if terminated == all {
             return Some(anyhow!(
-                "all its managers were terminated. To get the services back, restore a backup on one host and run `swarmlet \
-                 init --force-new-cluster` there. To start with an empty cluster, run `aws ssm delete-parameter --name {}`",
+                "all its managers were terminated. To get the services back, run `swarmlet cluster restore` on one \
+                 host. To start with an empty cluster, run `aws ssm delete-parameter --name {}`",
                 self.name.parameter()
             ));
         }

@@ -22,7 +22,11 @@ pub(super) struct Fleet {
 
 impl Fleet {
     pub(super) fn new(hosts: u8) -> Self {
-        let cluster = Cluster::of(hosts).unwrap();
+        Self::on(Cluster::of(hosts).unwrap())
+    }
+
+    pub(super) fn on(cluster: Cluster) -> Self {
+        let hosts = cluster.hosts.iter().count();
         let bound = cluster
             .hosts
             .client()
@@ -31,7 +35,7 @@ impl Fleet {
         Self {
             aws,
             cluster,
-            ids: Mutex::new(vec![String::new(); hosts.into()]),
+            ids: Mutex::new(vec![String::new(); hosts]),
         }
     }
 

@@ -1,0 +1,246 @@
+//! `cluster backup` and `cluster restore`. Files are read and written on this computer, and buckets by the daemon.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use swarmlet_core::model::{Availability, Location, Timestamp};
+use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
+
+use super::backup_key;
+use crate::args::{ClusterBackupArgs, ClusterRestoreArgs};
+use crate::client::{Client, call, call_within, repeat};
+use crate::output::print;
+
+/// The variable with the backup key.
+pub(crate) const KEY_VARIABLE: &str = "SWARMLET_BACKUP_KEY";
+
+/// A state may have a hundred megabytes, and the connection may be slow.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(900);
+
+/// Interval between two questions about the volumes that return.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Backs up the cluster.
+///
+/// # Errors
+/// An error for the user. An earlier file of the same name is unchanged then.
+pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<()> {
+    let mut request = v1::SaveClusterRequest::default();
+    if args.location.is_bucket() {
+        request.location = args.location.to_string();
+    }
+    let answer = call_within(DEADLINE, client.backups().save_cluster(request)).await?;
+    let place = match &args.location {
+        Location::Path(path) => {
+            write(Path::new(path), &answer.sealed)
+                .with_context(|| format!("cannot write {path}"))?;
+            path
+        }
+        Location::Bucket { .. } => &answer.location,
+    };
+    print(&format!(
+        "Backed up the cluster to {place} ({} bytes). The data of volumes is not included.\n",
+        answer.bytes
+    ))?;
+    if answer.is_stale {
+        eprintln!(
+            "WARNING: the swarm does not have a leader; the backup has the last state known to this \
+             manager"
+        );
+    }
+    backup_key::tell_once(client).await;
+    Ok(())
+}
+
+/// The file gets its name only when it is complete and on the disk.
+fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    // A rename would replace a device or a pipe.
+    let is_other = fs::metadata(path).is_ok_and(|found| !found.is_file());
+    ensure!(!is_other, "it is not a regular file: name a file");
+    // A link stays, and the file that it names is replaced.
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let partial = path.with_file_name(format!(".swarmlet-{}.partial", std::process::id()));
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&partial)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    let published = written.and_then(|()| durable::publish(&partial, &path));
+    if published.is_err() {
+        // The first error says more.
+        let _ = fs::remove_file(&partial);
+    }
+    Ok(published?)
+}
+
+/// Reads the key and the file that the arguments name.
+///
+/// # Errors
+/// One of them cannot be read.
+pub(crate) fn request(args: &ClusterRestoreArgs) -> Result<v1::RestoreClusterRequest> {
+    let key = match &args.key_file {
+        Some(path) => {
+            let key = fs::read_to_string(path);
+            key.with_context(|| format!("cannot read the key from {}", path.display()))?
+        }
+        None => std::env::var(KEY_VARIABLE).unwrap_or_default(),
+    };
+    let mut request = v1::RestoreClusterRequest {
+        key,
+        host: Some(v1::InitRequest {
+            advertise_addr: args.advertise_addr.clone().unwrap_or_default(),
+            availability: Availability::Active.to_string(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    match &args.location {
+        Location::Bucket { .. } => request.location = args.location.to_string(),
+        Location::Path(path) if Path::new(path).is_dir() => {
+            request.location = std::path::absolute(path)?.display().to_string();
+        }
+        Location::Path(path) => {
+            request.sealed = read(path).with_context(|| format!("cannot read {path}"))?;
+        }
+    }
+    Ok(request)
+}
+
+fn read(path: &str) -> Result<Vec<u8>> {
+    let (mut bytes, limit) = (Vec::new(), ANSWER_LIMIT_BYTES / 2);
+    File::open(path)?
+        .take(limit as u64)
+        .read_to_end(&mut bytes)?;
+    ensure!(
+        bytes.len() < limit,
+        "it is too large for a backup of a cluster: for a volume, use `swarmlet volume restore`"
+    );
+    Ok(bytes)
+}
+
+/// Says what a restore changes, asks, and restores.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn restore(
+    args: &ClusterRestoreArgs,
+    mut request: v1::RestoreClusterRequest,
+    client: &Client,
+) -> Result<()> {
+    let send = async |request: v1::RestoreClusterRequest| {
+        call_within(DEADLINE, client.backups().restore_cluster(request)).await
+    };
+    if !args.yes {
+        let dry_run = v1::RestoreClusterRequest {
+            dry_run: true,
+            ..request.clone()
+        };
+        let plan = send(dry_run).await?;
+        if plan.is_new_host || !plan.changes.is_empty() {
+            ask(&plan)?;
+        }
+        request.confirmed = Some(plan);
+    }
+    let answer = send(request).await?;
+    let backup = origin(&answer);
+    match &answer.host {
+        Some(host) => print(&format!(
+            "Restored {backup}:\n{}This node ({}) is now the only manager. Join tokens are those of the \
+             backup. To add a worker, run:\n\n    swarmlet join --token {} {}\n\n",
+            listed(&answer),
+            host.node_id,
+            host.worker_token,
+            host.address
+        ))?,
+        None if answer.changes.is_empty() => {
+            print(&format!("The cluster already matches {backup}.\n"))?;
+        }
+        None => print(&format!(
+            "Restored {backup}:\n{}`swarmlet service ls` shows the progress of the services. The replaced \
+             state is in {} on the manager; restore that file to undo this.\n",
+            listed(&answer),
+            answer.replaced
+        ))?,
+    }
+    wait_for_volumes(answer.volumes, client).await
+}
+
+fn origin(answer: &v1::RestoreClusterResponse) -> String {
+    let (id, time) = (&answer.cluster_id, Timestamp(answer.time_ms));
+    match answer.set.as_str() {
+        "" => format!("the backup of cluster {id} from {time}"),
+        set => format!("the backup from {time} in {set}"),
+    }
+}
+
+fn listed(answer: &v1::RestoreClusterResponse) -> String {
+    let lines = answer.changes.iter().map(|line| format!("  {line}\n"));
+    lines.collect::<Vec<_>>().concat()
+}
+
+fn ask(plan: &v1::RestoreClusterResponse) -> Result<()> {
+    let rest = match plan.is_new_host {
+        true => {
+            "This host becomes the only manager. Continue only if the old managers are gone for good."
+        }
+        false => {
+            "Nodes, managers, join tokens, the cluster's settings and the data of volumes stay."
+        }
+    };
+    let (backup, changes) = (origin(plan), listed(plan));
+    eprint!(
+        "Restoring {backup} will:\n{changes}{rest}\nType yes to continue (--yes answers in advance): "
+    );
+    io::stderr().flush()?;
+    let mut answer = String::new();
+    if io::stdin().read_line(&mut answer)? == 0 {
+        eprintln!();
+    }
+    ensure!(answer.trim() == "yes", "nothing was restored");
+    Ok(())
+}
+
+/// Waits until the leader has dealt with each volume of the backup set. It also waits for those of an earlier command.
+async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<()> {
+    let list = async || call(client.backups().list_returning(v1::ListReturningRequest {})).await;
+    let mut is_first = true;
+    loop {
+        let pending = repeat(&list).await?.volumes;
+        if std::mem::take(&mut is_first) && !pending.is_empty() {
+            awaited = pending.keys().cloned().collect();
+            eprintln!(
+                "Waiting for the data of {}. The cluster continues if you interrupt this command.",
+                awaited.join(", ")
+            );
+        }
+        for name in awaited
+            .extract_if(.., |name| !pending.contains_key(name.as_str()))
+            .collect::<Vec<_>>()
+        {
+            let volumes = client.volumes(None).await?;
+            match volumes.iter().find(|volume| volume.name == name) {
+                Some(volume) => print(&format!("Volume {name} is on {}.\n", volume.hostname))?,
+                None => eprintln!("WARNING: volume {name} was removed before it was restored"),
+            }
+        }
+        if pending.is_empty() {
+            return Ok(());
+        }
+        if pending.values().all(|error| !error.is_empty()) {
+            let errors = pending
+                .iter()
+                .map(|(name, why)| format!("volume {name}: {why}"));
+            bail!(
+                "the cluster is restored, but not all data; the leader keeps trying, and the tasks wait: {}",
+                errors.collect::<Vec<_>>().join("; ")
+            );
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}

@@ -1,0 +1,178 @@
+//! The service `LocalBackups`: backs up the cluster, and restores it in place or on this new host.
+//!
+//! `manager/src/cluster_backup/mod.rs` has the design.
+
+use std::sync::Arc;
+
+use swarmlet_core::model::{InvalidAvailability, InvalidLocation, Location};
+use swarmlet_manager::{Backup, BackupSource, Manager, RestoreMode, check_confirmed};
+use swarmlet_proto::token::ca_digest;
+use swarmlet_proto::v1::local_backups_server::{LocalBackups, LocalBackupsServer};
+use swarmlet_proto::{ANSWER_LIMIT_BYTES, v1};
+use tonic::{Request, Response, Status};
+
+use crate::daemon::Daemon;
+use crate::gate;
+use crate::node::{InitOptions, Origin};
+
+const NO_KEY: &str = "this host is in no cluster, so the restore needs the backup key: name its file \
+                      with --key-file, or set SWARMLET_BACKUP_KEY";
+
+pub(crate) struct BackupsService(Arc<Daemon>);
+
+pub(crate) fn server(daemon: Arc<Daemon>) -> LocalBackupsServer<BackupsService> {
+    LocalBackupsServer::new(BackupsService(daemon)).max_decoding_message_size(ANSWER_LIMIT_BYTES)
+}
+
+#[tonic::async_trait]
+impl LocalBackups for BackupsService {
+    async fn show_backup_key(
+        &self,
+        request: Request<v1::ShowBackupKeyRequest>,
+    ) -> Result<Response<v1::ShowBackupKeyResponse>, Status> {
+        let manager = manager(&self.0).await?;
+        let key = manager.show_backup_key(request.into_inner()).await?;
+        let key = key.unwrap_or_default();
+        Ok(Response::new(v1::ShowBackupKeyResponse { key }))
+    }
+
+    async fn save_cluster(
+        &self,
+        request: Request<v1::SaveClusterRequest>,
+    ) -> Result<Response<v1::SaveClusterResponse>, Status> {
+        let bucket = location(&request.get_ref().location)?;
+        if bucket.as_ref().is_some_and(|given| !given.is_bucket()) {
+            return Err(Status::invalid_argument("the client writes files itself"));
+        }
+        Ok(Response::new(manager(&self.0).await?.save(bucket).await?))
+    }
+
+    async fn restore_cluster(
+        &self,
+        request: Request<v1::RestoreClusterRequest>,
+    ) -> Result<Response<v1::RestoreClusterResponse>, Status> {
+        // Runs in a separate task, so that a disconnected command line does not leave a half-created node.
+        let restored = tokio::spawn(restore(self.0.clone(), request.into_inner())).await;
+        let failed = |error| Status::internal(format!("the daemon failed: {error}"));
+        Ok(Response::new(restored.map_err(failed)??))
+    }
+
+    async fn list_returning(
+        &self,
+        _: Request<v1::ListReturningRequest>,
+    ) -> Result<Response<v1::ListReturningResponse>, Status> {
+        let volumes = manager(&self.0).await?.returning();
+        Ok(Response::new(v1::ListReturningResponse { volumes }))
+    }
+}
+
+async fn restore(
+    daemon: Arc<Daemon>,
+    mut request: v1::RestoreClusterRequest,
+) -> Result<v1::RestoreClusterResponse, Status> {
+    let source = match location(&request.location)? {
+        Some(location) => BackupSource::Stored(location),
+        None => BackupSource::Sealed(std::mem::take(&mut request.sealed)),
+    };
+    let mode = match (request.dry_run, request.confirmed.take()) {
+        (true, _) => RestoreMode::DryRun,
+        (false, Some(confirmed)) => RestoreMode::Confirmed(Box::new(confirmed)),
+        (false, None) => RestoreMode::Unasked,
+    };
+    let is_new_host = daemon.settled().await?.is_none();
+    if is_new_host {
+        return on_new_host(&daemon, source, mode, request).await;
+    }
+    if !request.root_digest.is_empty() {
+        // An unattended restore must never take a running cluster back.
+        return Err(Status::failed_precondition(crate::daemon::ACTIVE));
+    }
+    // Below Raft's files, so that it is removed together with the manager's other copies of the state.
+    let keep_in = daemon.layout.root().join("raft").join("replaced");
+    let manager = manager(&daemon).await?;
+    manager.restore(source, mode, &keep_in).await
+}
+
+async fn on_new_host(
+    daemon: &Daemon,
+    source: BackupSource,
+    mode: RestoreMode,
+    request: v1::RestoreClusterRequest,
+) -> Result<v1::RestoreClusterResponse, Status> {
+    if request.key.is_empty() {
+        return Err(Status::failed_precondition(NO_KEY));
+    }
+    let backup = Backup::open(source, &request.key).await?;
+    let root = backup.state.cluster().map(|it| &it.root_ca.certificate);
+    let is_wanted = root.is_some_and(|root| ca_digest(root)[..] == request.root_digest[..]);
+    if !request.root_digest.is_empty() && !is_wanted {
+        return Err(Status::failed_precondition(
+            "the key opens the backup of another cluster than the one that was lost: restore that \
+             backup by hand, or store the right key",
+        ));
+    }
+    let answer = describe(&backup);
+    match mode {
+        RestoreMode::DryRun => return Ok(answer),
+        RestoreMode::Confirmed(confirmed) => check_confirmed(&answer, &confirmed)?,
+        RestoreMode::Unasked => {}
+    }
+    let host = request.host.unwrap_or_default();
+    let invalid = |error: InvalidAvailability| Status::invalid_argument(error.to_string());
+    let spec = backup.state.cluster().map(|cluster| cluster.spec.clone());
+    let options = InitOptions {
+        advertise: host.advertise_addr,
+        availability: host.availability.parse().map_err(invalid)?,
+        spec: spec.unwrap_or_default(),
+        origin: Some(Box::new(Origin {
+            backup,
+            instance: request.instance.map(|id| (id, request.zone)),
+        })),
+    };
+    let host = Some(daemon.init(options).await?);
+    Ok(v1::RestoreClusterResponse { host, ..answer })
+}
+
+/// What a restore on a new host does.
+fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
+    let (state, returning) = (&backup.state, backup.returning_volumes());
+    let services = state.services().filter(|service| !service.removing);
+    let services = services.map(|service| format!("restore service {}", service.spec.name));
+    let mut changes: Vec<String> = services.collect();
+    changes.sort();
+    for volume in state.volumes().filter(|volume| !volume.is_per_node) {
+        let (name, host) = (&volume.name, &volume.hostname);
+        changes.push(match returning.iter().find(|(saved, _)| saved == name) {
+            Some((_, time)) => {
+                format!("restore volume {name} from its backup of {time}, unless {host} reconnects")
+            }
+            None if backup.dumps.contains(name) => format!(
+                "wait for volume {name} on {host}: its backup is a dump, which needs `swarmlet volume rm` and \
+                 then `swarmlet volume restore --load`"
+            ),
+            None => {
+                format!("wait for volume {name} on {host}: this backup does not contain its data")
+            }
+        });
+    }
+    v1::RestoreClusterResponse {
+        changes,
+        is_new_host: true,
+        volumes: returning.into_iter().map(|(name, _)| name).collect(),
+        ..backup.summary()
+    }
+}
+
+/// The node's manager, or the reason why it has none.
+async fn manager(daemon: &Daemon) -> Result<Manager, Status> {
+    let phase = daemon.views.settled(gate::SETTLE_WAIT).await;
+    gate::manager(&phase)?;
+    let manager = phase.active().and_then(|active| active.manager.clone());
+    manager.ok_or_else(|| Status::failed_precondition(gate::WORKER))
+}
+
+fn location(text: &str) -> Result<Option<Location>, Status> {
+    let invalid = |error: InvalidLocation| Status::invalid_argument(error.to_string());
+    let given = Some(text).filter(|text| !text.is_empty());
+    given.map(str::parse).transpose().map_err(invalid)
+}

@@ -1,0 +1,223 @@
+//! Finds a backup of a cluster, and reads it to its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::Path;
+use std::time::SystemTime;
+
+use swarmlet_archive::sealed::{Error, Key, Kind, Reader};
+use swarmlet_aws::store::{Store, StoreError};
+use swarmlet_core::backup_sets::{self, BackupSet, Item};
+use swarmlet_core::model::{ClusterId, Location, Timestamp};
+use swarmlet_core::state::State;
+use tonic::Status;
+use zeroize::Zeroizing;
+
+use crate::status::chain;
+
+/// Where a backup is.
+pub enum BackupSource {
+    /// The client has sent it.
+    Sealed(Vec<u8>),
+    /// One backup, a backup set, or a prefix whose newest set is meant.
+    Stored(Location),
+}
+
+/// A backup of a cluster that was found intact.
+#[derive(Debug)]
+pub struct Backup {
+    /// The cluster's state.
+    pub state: State,
+    /// When the backup was made.
+    pub time: Timestamp,
+    /// The set that contains it, if it was found below a prefix.
+    pub set: Option<Location>,
+    /// The location that the user gave, if it is a set or a prefix.
+    pub(crate) prefix: Option<Location>,
+    /// The time of the newest backup of each volume below the prefix.
+    pub(crate) volumes: BTreeMap<String, Timestamp>,
+    /// The volumes whose newest backup is a dump. Only a user knows the command that loads it.
+    pub dumps: Vec<String>,
+}
+
+/// Why a backup cannot be opened.
+enum Unopened {
+    WrongKey,
+    Other(String),
+}
+
+impl Backup {
+    /// Reads a backup with the key of a cluster that is unknown so far.
+    ///
+    /// # Errors
+    /// The key is invalid, or the backup is missing, damaged, or for another key.
+    pub async fn open(source: BackupSource, key: &str) -> Result<Self, Status> {
+        let key = key.parse::<Key>();
+        let key = key.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Self::find(source, &key, None).await.map_err(|error| {
+            Status::failed_precondition(match error {
+                Unopened::WrongKey => Error::WrongKey.to_string(),
+                Unopened::Other(text) => text,
+            })
+        })
+    }
+
+    /// Reads a backup of the running cluster.
+    pub(crate) async fn open_own(source: BackupSource, state: &State) -> Result<Self, Status> {
+        let (key, own) = (super::sealed::key(state)?, state.cluster());
+        let found = Self::find(source, &key, own.map(|cluster| &cluster.id)).await;
+        found.map_err(|error| match error {
+            Unopened::WrongKey => Status::failed_precondition(
+                "this cluster's key does not open the backup, so it is damaged or belongs to another \
+                 cluster: restore another cluster's backup on a host that is in no cluster, with \
+                 --key-file",
+            ),
+            Unopened::Other(text) => Status::failed_precondition(text),
+        })
+    }
+
+    async fn find(
+        source: BackupSource,
+        key: &Key,
+        own: Option<&ClusterId>,
+    ) -> Result<Self, Unopened> {
+        let given = match source {
+            BackupSource::Sealed(bytes) => {
+                return Self::read(std::io::Cursor::new(bytes), key).await;
+            }
+            BackupSource::Stored(location) => location,
+        };
+        let store = Store::from_environment();
+        let is_one = match &given {
+            Location::Path(path) => !Path::new(path).is_dir(),
+            Location::Bucket { .. } => backup_sets::names_object(&given),
+        };
+        if is_one {
+            return Self::read(store.get(&given).await?.blocking(), key).await;
+        }
+        let sets = store.sets(&given).await?;
+        let mut failure = Unopened::Other(format!(
+            "there is no backup of a cluster in {given}: check the name and the prefix"
+        ));
+        // A prefix may have backups of several clusters. The key says which one is meant.
+        for set in newest_of_each(&sets, own) {
+            let download = store.get(&set.location.join(&Item::Cluster.name())).await?;
+            match Self::read(download.blocking(), key).await {
+                Ok(mut backup) => {
+                    backup.set = Some(set.location.clone());
+                    backup.prefix = Some(given);
+                    // A running cluster keeps the data of its volumes.
+                    if own.is_none() {
+                        let sets = sets.iter().filter(|other| other.cluster == set.cluster);
+                        backup.add_volumes(sets.collect(), &store, key).await?;
+                    }
+                    return Ok(backup);
+                }
+                Err(Unopened::WrongKey) => failure = Unopened::WrongKey,
+                Err(Unopened::Other(text)) => {
+                    return Err(Unopened::Other(format!("{}: {text}", set.location)));
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    /// A set that a command made has one object, so the newest backup of a volume may be in another set than the state.
+    async fn add_volumes(
+        &mut self,
+        sets: Vec<&BackupSet>,
+        store: &Store,
+        key: &Key,
+    ) -> Result<(), Unopened> {
+        let names: Vec<String> = self.state.volumes().map(|it| it.name.clone()).collect();
+        for name in names {
+            let item = Item::Volume(name.clone());
+            let Some(set) = sets.iter().rfind(|set| set.items.contains_key(&item)) else {
+                continue;
+            };
+            let input = store.get(&set.location.join(&item.name())).await?;
+            let (input, key) = (input.blocking(), key.clone());
+            // Damage is reported when the volume is restored. It must not keep the other services away.
+            let is_dump = tokio::task::spawn_blocking(move || {
+                Reader::open(input, &key).is_ok_and(|reader| reader.header().kind == Kind::Dump)
+            });
+            if is_dump.await.unwrap_or(false) {
+                self.dumps.push(name);
+            } else {
+                self.volumes.insert(name, set.time);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read(input: impl Read + Send + 'static, key: &Key) -> Result<Self, Unopened> {
+        let key = key.clone();
+        let read = tokio::task::spawn_blocking(move || Self::decode(input, &key)).await;
+        read.map_err(|error| Unopened::Other(format!("cannot read the backup: {error}")))?
+    }
+
+    fn decode(input: impl Read, key: &Key) -> Result<Self, Unopened> {
+        let mut reader = Reader::open(input, key)?;
+        let header = reader.header().clone();
+        if header.kind != Kind::Cluster {
+            let name = header.name;
+            return Err(Unopened::Other(format!(
+                "this is a backup of volume {name}, not of a cluster: use `swarmlet volume restore`"
+            )));
+        }
+        let mut snapshot = Zeroizing::new(Vec::new());
+        reader.read_to_end(&mut snapshot).map_err(Error::from)?;
+        let state = swarmlet_proto::decode_snapshot(&snapshot).map_err(|error| {
+            Unopened::Other(format!(
+                "this version of swarmlet cannot read the backup ({}): use the version that wrote it",
+                chain(&error)
+            ))
+        })?;
+        let age = header.time.duration_since(SystemTime::UNIX_EPOCH);
+        let time_ms = age.map_or(0, |age| age.as_millis());
+        Ok(Self {
+            state,
+            time: Timestamp(u64::try_from(time_ms).unwrap_or(u64::MAX)),
+            set: None,
+            prefix: None,
+            volumes: BTreeMap::new(),
+            dumps: Vec::new(),
+        })
+    }
+
+    /// The volumes whose data a new host fetches, with the times of their backups.
+    #[must_use]
+    pub fn returning_volumes(&self) -> Vec<(String, Timestamp)> {
+        let records = self.state.volumes().filter(|volume| !volume.is_per_node);
+        let saved = records.filter_map(|volume| self.volumes.get_key_value(&volume.name));
+        saved.map(|(name, time)| (name.clone(), *time)).collect()
+    }
+}
+
+/// The newest complete set of each cluster, the newest first. If `own` has one, the others do not matter.
+fn newest_of_each<'a>(sets: &'a [BackupSet], own: Option<&ClusterId>) -> Vec<&'a BackupSet> {
+    let mut seen = BTreeSet::new();
+    let complete = sets.iter().rev().filter(|set| set.is_complete());
+    let mut newest: Vec<_> = complete
+        .filter(|set| seen.insert(set.cluster.clone()))
+        .collect();
+    if let Some(own) = own.map(ToString::to_string).filter(|id| seen.contains(id)) {
+        newest.retain(|set| set.cluster == own);
+    }
+    newest
+}
+
+impl From<Error> for Unopened {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::WrongKey => Self::WrongKey,
+            other => Self::Other(other.to_string()),
+        }
+    }
+}
+
+impl From<StoreError> for Unopened {
+    fn from(error: StoreError) -> Self {
+        Self::Other(error.to_string())
+    }
+}

@@ -1,0 +1,174 @@
+//! After a restore on a new host, the leader fetches the volumes from their backups. `core::restore` says which ones.
+//!
+//! The list is in the state, and the key follows from the state. Any later leader can therefore continue.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use swarmlet_aws::store::Store;
+use swarmlet_core::backup_sets::Item;
+use swarmlet_core::command::Command;
+use swarmlet_core::model::{Location, LostVolume, NodeId};
+use swarmlet_core::restore::{NextReturn, next_return};
+use swarmlet_core::state::State;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::leader::leads;
+use crate::raft::Raft;
+use crate::volumes::{VolumeRestore, Volumes};
+use crate::{cluster_backup, notifier, propose};
+
+const ROUND: Duration = Duration::from_millis(500);
+
+/// How long a new leader leaves to old workers to reconnect, and to its own node to report its volumes.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
+
+/// The first and the longest pause after a failure. An attempt may download gigabytes before it finds the damage.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(900));
+
+/// The last failure for each volume, on this manager.
+#[derive(Clone, Default)]
+pub(crate) struct Failures(Arc<Mutex<BTreeMap<String, Failure>>>);
+
+struct Failure {
+    reason: String,
+    pause: Duration,
+    at: Instant,
+}
+
+/// Fetches volumes while this manager leads.
+pub(crate) struct Fetcher {
+    pub(crate) raft: Raft,
+    pub(crate) volumes: Volumes,
+    /// This manager's node, which gets the data.
+    pub(crate) node: NodeId,
+    pub(crate) failures: Failures,
+}
+
+impl Failures {
+    /// The volumes that still have to return, each with the reason of its last failure, or an empty text.
+    pub(crate) fn pending(&self, state: &State) -> BTreeMap<String, String> {
+        let (failures, cluster) = (self.lock(), state.cluster());
+        let returning = cluster.and_then(|cluster| cluster.returning.as_ref());
+        let volumes = returning.into_iter().flat_map(|it| &it.volumes);
+        let reason = |name: &str| failures.get(name).map(|it| it.reason.clone());
+        volumes
+            .map(|lost| (lost.name.clone(), reason(&lost.name).unwrap_or_default()))
+            .collect()
+    }
+
+    fn is_paused(&self, name: &str) -> bool {
+        let failures = self.lock();
+        failures
+            .get(name)
+            .is_some_and(|it| it.at.elapsed() < it.pause)
+    }
+
+    fn note(&self, name: &str, reason: String) {
+        let mut failures = self.lock();
+        let longer = failures.get(name).map(|it| (it.pause * 2).min(PAUSE.1));
+        let (pause, at) = (longer.unwrap_or(PAUSE.0), Instant::now());
+        failures.insert(name.to_owned(), Failure { reason, pause, at });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Fetcher {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let work = async {
+            let mut leads_since = Instant::now();
+            loop {
+                sleep(ROUND).await;
+                if !leads(&self.raft) {
+                    leads_since = Instant::now();
+                } else if leads_since.elapsed() >= RECONNECT_WITHIN {
+                    self.step().await;
+                }
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    /// Deals with one volume. The next one needs a new state, because a restore may take hours.
+    async fn step(&self) {
+        let state = self.raft.state();
+        let is_due = |next: &NextReturn<'_>| match next {
+            NextReturn::End(_) => true,
+            // An operation of an earlier leader, or of a user, may still succeed.
+            NextReturn::Restore(lost) => {
+                let names = std::slice::from_ref(&lost.name);
+                let mut operations = state.operations();
+                !self.failures.is_paused(&lost.name)
+                    && !operations.any(|it| it.is_active() && it.touches(names))
+            }
+        };
+        let next = next_return(&state).find(is_due);
+        match next {
+            None => {}
+            Some(NextReturn::End(name)) => {
+                let volume = name.to_owned();
+                if let Err(refused) = propose::one(&self.raft, Command::EndReturn { volume }).await
+                {
+                    tracing::debug!(?refused, "cannot record the return of a volume yet");
+                }
+            }
+            Some(NextReturn::Restore(lost)) => {
+                if let Err(reason) = self.fetch(&state, lost).await {
+                    let what = format!("volume {}", lost.name);
+                    let text = format!("it cannot be restored: {reason}");
+                    notifier::backup_failed(&self.raft, &what, &text).await;
+                    self.failures.note(&lost.name, reason);
+                }
+            }
+        }
+    }
+
+    async fn fetch(&self, state: &State, lost: &LostVolume) -> Result<(), String> {
+        check_gone(state, lost).await?;
+        let cluster = state.cluster().ok_or("there is no cluster")?;
+        let set = cluster.returning.as_ref().map_or("", |it| &it.set);
+        let prefix: Location = set.parse().map_err(text)?;
+        let key = cluster_backup::key(state).map_err(|status| status.message().to_owned())?;
+        let (store, item) = (Store::from_environment(), Item::Volume(lost.name.clone()));
+        let found = store.find(&prefix, &item, Some(&cluster.id)).await;
+        let download = store.get(&found.map_err(text)?).await.map_err(text)?;
+        // S3 may have been slow, and another restore may have given the volume to this node meanwhile.
+        let now = self.raft.state();
+        if !next_return(&now).any(|next| next == NextReturn::Restore(lost)) {
+            return Ok(());
+        }
+        let request = VolumeRestore {
+            node: Some(self.node.to_string()),
+            ..VolumeRestore::of(&lost.name)
+        };
+        let done = self.volumes.restore(&request, &key, download.blocking());
+        let done = done.await.map_err(text)?;
+        tracing::warn!("{}", done.summary);
+        Ok(())
+    }
+}
+
+/// An instance that still exists has newer data than the backup, and may only be stopped or slow to reconnect.
+async fn check_gone(state: &State, lost: &LostVolume) -> Result<(), String> {
+    let node = state.node(&lost.node);
+    let instance = node.and_then(|node| node.lifecycle.instance.as_deref());
+    let Some((instance, (aws, _))) = instance.zip(swarmlet_aws::Client::of_instance()) else {
+        return Ok(());
+    };
+    match aws.has_ended(instance).await.map_err(text)? {
+        true => Ok(()),
+        false => Err(format!(
+            "instance {instance} has newer data and is not terminated: start it, terminate it, or run \
+             `swarmlet volume restore`"
+        )),
+    }
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
