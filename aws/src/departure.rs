@@ -10,7 +10,7 @@ use swarmlet_core::model::Notice;
 
 use crate::client::{Call, Client};
 use crate::error::Result;
-use crate::instances::Group;
+use crate::instances::{AUTO_SCALING, Group};
 
 const ELB: (&str, &str) = ("elasticloadbalancing", "2015-12-01");
 
@@ -110,6 +110,20 @@ impl Departure {
         client
             .complete_hook(&self.group, HOOK, &self.instance)
             .await
+    }
+
+    /// Restarts the timeout of the hook. Returns whether the group was waiting for the hook.
+    pub async fn extend(&self, client: &Client) -> Result<bool> {
+        let values = [
+            ("AutoScalingGroupName", self.group.name.as_str()),
+            ("LifecycleHookName", HOOK),
+            ("InstanceId", self.instance.as_str()),
+        ];
+        let call = Call::query(AUTO_SCALING, "RecordLifecycleActionHeartbeat", &values);
+        match client.xml(call).await {
+            Err(error) if error.is("ValidationError") => Ok(false),
+            answer => answer.map(|_| true),
+        }
     }
 
     fn about(&self, action: &'static str, target_group: &str) -> Call {

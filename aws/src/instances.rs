@@ -7,7 +7,7 @@ use crate::error::{AwsError, Result};
 use crate::xml::Xml;
 
 const EC2: (&str, &str) = ("ec2", "2016-11-15");
-const AUTO_SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
+pub(crate) const AUTO_SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
 
 /// An Auto Scaling group.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -22,6 +22,7 @@
 //! - [`rebalance`] decides which tasks move.
 //! - [`liveness`] decides which nodes are ready, unknown or down.
 //! - [`seats`] decides which nodes are managers, and [`notices`] what happens to hosts that go away.
+//! - [`evacuation`] decides where the volumes of a terminating host move.
 //! - [`autoscale`] decides how many tasks a service needs.
 //! - [`networks`] creates the network of services that name none.
 //! - [`files`] removes old versions of secrets and configs.
@@ -74,6 +75,7 @@ pub mod divergence;
 pub mod drain;
 pub mod edit;
 pub mod endpoints;
+pub mod evacuation;
 pub mod events;
 pub mod exec;
 pub mod files;

@@ -25,6 +25,9 @@ const POLL: Duration = Duration::from_secs(2);
 /// Pause between calls of the APIs, whose limits apply to the whole account.
 const API_POLL: Duration = Duration::from_secs(5);
 
+/// Pause between two extensions of the termination hook. Its shortest timeout is 30 s.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
 /// How often a node without managers reads the cluster's parameter.
 const SEARCH: Duration = Duration::from_secs(10);
 
@@ -39,6 +42,8 @@ struct Instance<'a> {
     termination: watch::Sender<Option<Notice>>,
     /// Whether the cluster no longer needs the node.
     vacant: watch::Sender<bool>,
+    /// Changes each time that the leader says that a volume of the node is being copied.
+    copying: watch::Sender<()>,
 }
 
 /// Never ends. Does nothing outside EC2.
@@ -50,6 +55,7 @@ pub(crate) async fn run(views: &Views, layout: &Layout) {
             views,
             termination: watch::Sender::default(),
             vacant: watch::Sender::default(),
+            copying: watch::Sender::default(),
         };
         tokio::join!(
             instance.announce(),
@@ -125,10 +131,11 @@ impl Instance<'_> {
         let answer = timeout(DEADLINE, client.announce(request))
             .await
             .context("the manager does not respond")?;
-        Ok(answer
-            .map_err(|status| anyhow!("{}", status.message()))?
-            .into_inner()
-            .vacant)
+        let answer = answer.map_err(|status| anyhow!("{}", status.message()))?;
+        if answer.get_ref().copying {
+            self.copying.send_replace(());
+        }
+        Ok(answer.get_ref().vacant)
     }
 
     /// Waits for the termination, leaves the load balancers, and completes the lifecycle action.
@@ -165,6 +172,25 @@ impl Instance<'_> {
                 None => sleep(API_POLL).await,
             }
         };
+        tokio::select! {
+            completed = self.complete(&departure, &alarm) => completed,
+            ended = self.extend(&departure) => ended,
+        }
+    }
+
+    /// Keeps the group waiting while volumes move. A host that loses the leader stops doing so.
+    async fn extend(&self, departure: &Departure) -> Option<()> {
+        let mut copying = self.copying.subscribe();
+        loop {
+            copying.changed().await.ok()?;
+            if let Err(error) = departure.extend(self.client).await {
+                tracing::error!(%error, "cannot extend the termination hook: the host may stop before its volumes have moved");
+            }
+            sleep(HEARTBEAT).await;
+        }
+    }
+
+    async fn complete(&self, departure: &Departure, alarm: &Alarm) -> Option<()> {
         loop {
             self.vacant
                 .subscribe()

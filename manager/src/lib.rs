@@ -41,6 +41,7 @@ mod current;
 mod dialer;
 mod dispatcher;
 mod error;
+mod evacuation;
 mod events;
 mod exec;
 mod forward;

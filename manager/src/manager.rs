@@ -52,9 +52,9 @@ use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
 use crate::returning::{Failures, Fetcher};
-use crate::scheduled::ScheduleService;
+use crate::scheduled::{self, ScheduleService};
 use crate::volumes::Volumes;
-use crate::{acme, autoscaler, aws, consistency, revocation, roles};
+use crate::{acme, autoscaler, aws, consistency, evacuation, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
 const MAX_REPORT_BYTES: usize = 16 << 20;
@@ -234,6 +234,16 @@ impl Manager {
         ));
         tasks.spawn(inner.fetcher().run(stop()));
         tasks.spawn(inner.volumes.clone().run_errands());
+        tasks.spawn(scheduled::run(
+            inner.raft.clone(),
+            inner.volumes.clone(),
+            stop(),
+        ));
+        tasks.spawn(evacuation::run(
+            inner.raft.clone(),
+            inner.volumes.clone(),
+            stop(),
+        ));
         tasks.spawn(roles::run(raft.clone(), stop()));
         tasks.spawn(revocation::run(inner.identities.clone(), raft, stop()));
         *inner.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;

@@ -2,7 +2,7 @@
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::Notice;
-use swarmlet_core::notices;
+use swarmlet_core::{evacuation, notices};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::notices_server::Notices;
 use tonic::{Request, Response, Status};
@@ -34,7 +34,8 @@ impl Notices for NoticesService {
         } = request.into_inner();
         let command = notices::announced(&state, node, notice.map(Notice::try_from).transpose()?);
         // Until the notice is in the state, the node can still get tasks.
-        let vacant = command.is_none() && notices::is_vacant(&state, node);
+        let vacant = command.is_none() && evacuation::is_complete(&state, node);
+        let copying = evacuation::is_copying(&state, node);
         if let Some(command) = command {
             propose::one(&self.0, command).await?;
         }
@@ -45,6 +46,6 @@ impl Notices for NoticesService {
             let id = node.id.clone();
             propose::one(&self.0, Command::SetInstance { id, instance, zone }).await?;
         }
-        Ok(Response::new(v1::AnnounceResponse { vacant }))
+        Ok(Response::new(v1::AnnounceResponse { vacant, copying }))
     }
 }

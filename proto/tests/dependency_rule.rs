@@ -46,7 +46,7 @@ const ALLOWED: [(&str, &[&str]); 17] = [
         "cli",
         &[
             "core", "archive", "proto", "agent", "lb", "network", "daemon", "compose", "registry",
-            "aws",
+            "aws", "aws-fake",
         ],
     ),
 ];

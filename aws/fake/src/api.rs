@@ -116,6 +116,15 @@ impl Account {
                     .in_service = true;
                 xml(&[])
             }
+            "RecordLifecycleActionHeartbeat" => {
+                let instance = self.instance(input["InstanceId"].as_str().unwrap());
+                match instance.metadata[LIFECYCLE] == "Terminated"
+                    && input["LifecycleHookName"] == hook
+                {
+                    true => xml(&[]),
+                    false => Err("ValidationError"),
+                }
+            }
             "CompleteLifecycleAction" => {
                 let id = input["InstanceId"].as_str().unwrap();
                 let waits = self.target(id) == Target::Unused

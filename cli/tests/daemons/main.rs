@@ -27,6 +27,7 @@ mod reach;
 mod remote;
 mod rewound;
 mod roles;
+mod scheduled;
 mod secrets;
 mod stacks;
 #[path = "../../../integration-tests/src/time_limit.rs"]

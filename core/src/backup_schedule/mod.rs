@@ -31,7 +31,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::command::Command;
@@ -99,10 +99,10 @@ pub fn due(state: &State, now: Timestamp) -> Option<Due> {
 }
 
 /// The volumes of the next set, by name. A volume without a record has no data yet. If services disagree, a dump wins,
-/// because it stops no task.
+/// because it stops no task. A volume without tasks has no container for a dump, but its files are consistent.
 #[must_use]
 pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
-    let mut marked = BTreeMap::new();
+    let mut marked = BTreeMap::<String, BackupMethod>::new();
     for service in state.services().filter(|service| !service.removing) {
         for (source, method) in service.spec.backup_marks() {
             for volume in state
@@ -114,6 +114,13 @@ pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
                     .or_insert(BackupMethod::Files);
                 *known = method.clone().max(known.clone());
             }
+        }
+    }
+    let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
+    let in_use: BTreeSet<String> = tasks.flat_map(|task| task.volumes()).collect();
+    for (name, method) in &mut marked {
+        if !in_use.contains(name) {
+            *method = BackupMethod::Files;
         }
     }
     marked

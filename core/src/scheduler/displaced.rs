@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::filter::meets_constraints;
 use crate::model::{Availability, NodeState, Operation, Task};
+use crate::notices;
 use crate::rules::volume::may_run_on;
 use crate::state::State;
 
@@ -50,7 +51,7 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
         Some(Displacement::Down(name))
     } else if let Some(operation) = state.hold_of(task) {
         Some(Displacement::Held(operation))
-    } else if node.spec.availability == Availability::Drain {
+    } else if node.spec.availability == Availability::Drain && !notices::awaits_move(node, task) {
         Some(Displacement::Drained(name))
     } else if !meets_constraints(node, &task.spec) {
         Some(Displacement::Constraint(name))

@@ -7,3 +7,4 @@ mod moto;
 mod refresh;
 mod scaling;
 mod trust;
+mod volumes;

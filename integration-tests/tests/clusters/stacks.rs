@@ -9,6 +9,7 @@ mod lost_host;
 mod order;
 mod patterns;
 mod removal;
+mod scheduled;
 mod unchanged;
 
 use std::{fs, path::Path, thread, time::Duration, time::Instant};

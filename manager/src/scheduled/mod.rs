@@ -1,6 +1,124 @@
-//! Scheduled backups. [`swarmlet_core::backup_schedule`] has the design.
+//! Makes scheduled backups while this manager leads. [`swarmlet_core::backup_schedule`] has the design.
 
+mod attempt;
 mod record;
 mod service;
 
+use std::time::Duration;
+
+use swarmlet_aws::store::Store;
+use swarmlet_core::backup_schedule::{Due, due};
+use swarmlet_core::model::{BackupSchedule, Timestamp};
+use swarmlet_core::state::State;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use crate::leader::leads;
+use crate::notifier;
+use crate::raft::Raft;
+use crate::volumes::Volumes;
+use attempt::{Attempt, Outcome};
+use record::change;
 pub(crate) use service::ScheduleService;
+
+/// Time between two looks at the state.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// Pause after the log has refused a record. The attempt is then repeated, and may stop tasks again.
+const RETRY: Duration = Duration::from_secs(10);
+
+pub(crate) async fn run(raft: Raft, volumes: Volumes, stop: CancellationToken) {
+    let work = async {
+        loop {
+            sleep(ROUND).await;
+            let (state, now) = (raft.state(), raft.now());
+            let recorded = match due(&state, now).filter(|_| leads(&raft)) {
+                None => Ok(()),
+                Some(Due::Begin) => begin(&raft).await,
+                Some(Due::Continue(set)) => attempt(&raft, &volumes, set).await,
+            };
+            if let Err(status) = recorded {
+                tracing::warn!(
+                    reason = status.message(),
+                    "cannot record the progress of backups yet"
+                );
+                sleep(RETRY).await;
+            }
+        }
+    };
+    stop.run_until_cancelled(work).await;
+}
+
+async fn begin(raft: &Raft) -> Result<(), Status> {
+    let begin = |mut schedule: Option<BackupSchedule>| {
+        if let Some(schedule) = &mut schedule {
+            schedule.begin(raft.now());
+        }
+        Ok(schedule)
+    };
+    change(raft, begin).await
+}
+
+async fn attempt(raft: &Raft, volumes: &Volumes, set: Timestamp) -> Result<(), Status> {
+    // A new leader may not have applied the last records of its predecessor yet.
+    let state = raft.linearizable().await;
+    let Some(state) = state
+        .ok()
+        .filter(|it| due(it, raft.now()) == Some(Due::Continue(set)))
+    else {
+        return Ok(());
+    };
+    let Some((schedule, cluster)) = state.backup_schedule().zip(state.cluster()) else {
+        return Ok(());
+    };
+    let (schedule, cluster) = (schedule.clone(), cluster.id.clone());
+    drop(state);
+    let attempt = Attempt {
+        raft,
+        volumes,
+        store: Store::from_environment(),
+        schedule: &schedule,
+        cluster: &cluster,
+        set,
+    };
+    let is_same =
+        |it: &BackupSchedule| it.destination == schedule.destination && it.open == Some(set);
+    let is_wanted = |state: &State| leads(raft) && state.backup_schedule().is_some_and(is_same);
+    let unwanted = async {
+        while is_wanted(&raft.state()) {
+            sleep(ROUND).await;
+        }
+    };
+    let outcome = tokio::select! {
+        outcome = attempt.run() => outcome,
+        () = unwanted => return Ok(()),
+    };
+    for (what, reason) in &outcome.failures {
+        notifier::backup_failed(raft, what, reason).await;
+    }
+    let record = |mut known: Option<BackupSchedule>| {
+        if let Some(known) = known.as_mut().filter(|known| is_same(known)) {
+            note(known, set, &outcome, raft.now());
+        }
+        Ok(known)
+    };
+    change(raft, record).await
+}
+
+fn note(schedule: &mut BackupSchedule, set: Timestamp, outcome: &Outcome, now: Timestamp) {
+    if let Some(good) = &outcome.good {
+        tracing::info!(%set, bytes = good.bytes, "a backup set is complete");
+        schedule.succeed(good.clone());
+    }
+    let reasons = outcome
+        .failures
+        .iter()
+        .map(|(what, reason)| format!("{what}: {reason}"));
+    let reasons: Vec<String> = reasons.collect();
+    if !reasons.is_empty() {
+        schedule.fail(set, &reasons.join("; "), now);
+    } else if outcome.good.is_none() {
+        schedule.begin(now);
+    }
+}

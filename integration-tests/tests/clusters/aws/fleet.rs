@@ -72,6 +72,11 @@ impl Fleet {
             format!("AWS_ENDPOINT_URL={url}"),
             format!("AWS_EC2_METADATA_SERVICE_ENDPOINT={url}/{id}"),
             "AWS_EC2_METADATA_DISABLED=".to_owned(),
+            // S3 prefers these to the role and to the endpoint of all services.
+            "AWS_ACCESS_KEY_ID=".to_owned(),
+            "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=".to_owned(),
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI=".to_owned(),
+            "AWS_ENDPOINT_URL_S3=".to_owned(),
             format!("SWARMLET_HOSTNAME={id}"),
             swarmlet_binary().unwrap().display().to_string(),
         ];

@@ -1,0 +1,195 @@
+//! Scheduled backups of the cluster, to the fake of S3 and to a directory. Tests on hosts have volumes.
+
+use std::net::TcpListener;
+
+use serde_json::Value;
+use swarmlet_aws_fake::{FakeAws, Fault};
+
+use crate::cluster::{Cluster, Output, wait_until};
+
+/// Managers whose daemons know only the fake of AWS.
+fn start(managers: usize) -> (Cluster, FakeAws) {
+    let aws = FakeAws::start(TcpListener::bind("127.0.0.1:0").unwrap());
+    aws.account().bucket("shop");
+    let cluster = Cluster::new(managers);
+    let with_aws = |node, line: &str| {
+        let program = env!("CARGO_BIN_EXE_swarmlet").as_ref();
+        let mut command = cluster.command_of(program, node, &words(line));
+        command.envs([
+            ("AWS_ENDPOINT_URL_S3", aws.url()),
+            ("AWS_ACCESS_KEY_ID", "AKIA"),
+            ("AWS_SECRET_ACCESS_KEY", "secret/AKIA"),
+            ("AWS_SESSION_TOKEN", ""),
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+        ]);
+        let output = Output::of(&mut command);
+        assert_eq!(output.code, Some(0), "{output:?}");
+    };
+    with_aws(0, "init");
+    let token = cluster.ok(0, &words("join-token -q manager")).stdout;
+    for node in 1..managers {
+        with_aws(
+            node,
+            &format!("join --token {token} {}", cluster.address(0)),
+        );
+    }
+    (cluster, aws)
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// The states of the sets, oldest first.
+fn sets(cluster: &Cluster, node: usize, place: &str) -> Vec<String> {
+    let line = format!("cluster backups ls --format json {place}");
+    let listed = cluster.run(node, &words(&line)).stdout;
+    let state = |line: &str| {
+        serde_json::from_str::<Value>(line).unwrap()["State"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    listed.lines().map(state).collect()
+}
+
+fn schedule(cluster: &Cluster, node: usize) -> Value {
+    let shown = cluster.run(node, &words("cluster inspect")).stdout;
+    serde_json::from_str::<Value>(&shown).unwrap_or_default()["Backups"].clone()
+}
+
+#[track_caller]
+fn wait_for_good_set(cluster: &Cluster, node: usize) {
+    wait_until("a complete set", || match schedule(cluster, node) {
+        found if found["LastGood"].is_object() && found["Open"].is_null() => Ok(()),
+        found => Err(found.to_string()),
+    });
+}
+
+#[test]
+fn sets_expire_only_after_a_success_and_failures_are_shown() {
+    let (cluster, aws) = start(1);
+    let fails = |line: &str, expected: &str| {
+        let said = cluster.fails(0, 1, &words(line));
+        assert!(said.contains(expected), "{said}");
+    };
+    fails("cluster backups run", "there are no scheduled backups");
+    fails("cluster update --backup-keep 2", "no destination yet");
+    fails(
+        "cluster update --backup-to s3://other",
+        "bucket other does not exist",
+    );
+    aws.account().denied.insert("s3:ListBucket");
+    fails(
+        "cluster update --backup-to s3://shop/prod",
+        "allow s3:ListBucket on arn:aws:s3:::shop ",
+    );
+    assert!(schedule(&cluster, 0).is_null() && aws.account().bucket("shop").objects.is_empty());
+    aws.account().denied.clear();
+
+    let update = words("cluster update --backup-to s3://shop/prod --backup-keep 2");
+    assert!(cluster.ok(0, &update).stderr.contains("AGE-SECRET-KEY-"));
+    wait_for_good_set(&cluster, 0);
+    assert!(!cluster.ok(0, &update).stderr.contains("AGE-SECRET-KEY-"));
+    let first = aws.account().bucket("shop").objects.clone();
+    let (name, sealed) = first.first_key_value().unwrap();
+    assert!(
+        name.ends_with("Z/cluster.backup") && sealed.len() > 500,
+        "{name}"
+    );
+    let own = name.split('/').nth(1).unwrap();
+    let manual = format!("prod/{own}/20200101T000000Z/cluster.backup");
+    aws.account()
+        .bucket("shop")
+        .objects
+        .insert(manual, sealed.clone());
+
+    let run = words("cluster backups run");
+    cluster.ok(0, &run);
+    aws.account().bucket("shop").faults = vec![
+        ("PutObject", Fault::LoseAnswer),
+        ("PutObject", Fault::Refuse(403, "AccessDenied")),
+    ];
+    fails("cluster backups run", "allow s3:PutObject");
+    assert_eq!(
+        sets(&cluster, 0, ""),
+        ["manual", "complete", "complete", "incomplete"]
+    );
+    let doctor = || cluster.run(0, &["doctor"]).stdout;
+    assert!(doctor().contains("1 attempt failed"), "{}", doctor());
+
+    let printed = cluster.ok(0, &run).stdout;
+    assert!(
+        printed.starts_with("Backed up the cluster and 0 volumes to s3://shop/prod/"),
+        "{printed}"
+    );
+    assert_eq!(sets(&cluster, 0, ""), ["manual", "complete", "complete"]);
+    assert!(!aws.account().bucket("shop").objects.contains_key(name));
+    let found = doctor();
+    assert!(
+        found.contains("the last complete set") && !found.contains("attempt failed"),
+        "{found}"
+    );
+
+    aws.account().denied.insert("s3:DeleteObject");
+    fails(
+        "cluster backups run",
+        "the new set is complete, but an old one stays",
+    );
+    cluster.ok(0, &words("cluster update --backup-to none"));
+    assert!(schedule(&cluster, 0).is_null());
+    assert_eq!(sets(&cluster, 0, "s3://shop/prod").len(), 4);
+
+    let directory = tempfile::tempdir().unwrap();
+    let line = format!(
+        "cluster update --backup-to {} --backup-keep 1",
+        directory.path().display()
+    );
+    assert!(
+        cluster
+            .ok(0, &words(&line))
+            .stderr
+            .contains("network file system")
+    );
+    wait_for_good_set(&cluster, 0);
+    cluster.ok(0, &run);
+    assert_eq!(sets(&cluster, 0, ""), ["complete"]);
+    assert_eq!(
+        std::fs::read_dir(directory.path().join(own))
+            .unwrap()
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn the_next_leader_completes_the_set_of_a_killed_one() {
+    let (cluster, aws) = start(3);
+    cluster.ok(1, &words("cluster update --backup-to s3://shop"));
+    wait_for_good_set(&cluster, 1);
+    let nodes = cluster.ok(1, &words("node ls")).stdout;
+    let leader = nodes.lines().find(|line| line.contains("Leader")).unwrap();
+    let leader = (0..3)
+        .find(|node| leader.contains(&format!("host{}", node + 1)))
+        .unwrap();
+    let other = (leader + 1) % 3;
+
+    // The fake answers no request meanwhile, so the leader dies within its attempt.
+    let paused = aws.account();
+    cluster.ok(other, &words("cluster backups run --detach"));
+    let mut open = Value::Null;
+    wait_until("an open set", || {
+        open = schedule(&cluster, other)["Open"].clone();
+        open.as_str().map(drop).ok_or_else(|| "none".to_owned())
+    });
+    cluster.kill_daemon(leader);
+    drop(paused);
+
+    wait_for_good_set(&cluster, other);
+    let found = schedule(&cluster, other);
+    assert_eq!(
+        (&found["LastGood"]["Set"], &found["LastFailure"]),
+        (&open, &Value::Null)
+    );
+    assert_eq!(sets(&cluster, other, ""), ["complete", "complete"]);
+}

@@ -1,0 +1,89 @@
+//! Scheduled backups of the volumes that a Compose file marks.
+
+use std::fs;
+
+use swarmlet_integration_tests::wait_until;
+
+use crate::cluster::{Cluster, LATER, check_refused, json_lines};
+
+const SERVICES: &str = "
+services:
+  db: {image: programs, init: true, command: [sleep, '1000'], volumes: ['data:/data']}
+  web: {image: whoami, volumes: ['uploads:/uploads', 'cache:/cache']}
+volumes:
+  cache:
+";
+
+#[test]
+fn marked_volumes_are_backed_up_and_a_failed_dump_removes_no_set() {
+    let cluster = Cluster::with_programs().unwrap();
+    cluster.make_swarm(1).unwrap();
+    let host = &cluster.hosts[0];
+    let ok = |line: &str| cluster.swarmlet(&Vec::from_iter(line.split(' '))).unwrap();
+    let file = host.data_directory().join("compose.yaml");
+    let deploy = |volumes: &str| {
+        fs::write(&file, format!("{SERVICES}{volumes}")).unwrap();
+        ok(&format!("stack deploy -c {} shop", file.display()));
+    };
+    let sets = || {
+        let sets = json_lines(&ok("cluster backups ls --format json")).unwrap();
+        let line = |set: &serde_json::Value| {
+            format!("{} {}", set["State"], set["Volumes"]).replace('"', "")
+        };
+        Vec::from_iter(sets.iter().map(line))
+    };
+    deploy("  data:\n  uploads:\n");
+    let before = cluster.started().unwrap();
+    deploy("  data: {x-backup: {dump: cat /data/rows}}\n  uploads: {x-backup: true}\n");
+    assert_eq!(
+        cluster.started().unwrap(),
+        before,
+        "marking replaces no task"
+    );
+    ok("exec shop_db cp /proc/version /data/rows");
+    let database = ok("service ps --quiet shop_db");
+
+    let directory = host.data_directory().join("sets");
+    let update = [
+        "cluster",
+        "update",
+        "--backup-keep=1",
+        "--backup-to",
+        directory.to_str().unwrap(),
+    ];
+    let said = host.swarmlet(&update).unwrap().stderr;
+    assert!(
+        said.contains("2 marked volumes") && said.contains("not backed up: shop_cache."),
+        "{said}"
+    );
+    ok("cluster backups run");
+    assert_eq!(sets(), ["complete [shop_data,shop_uploads]"]);
+
+    ok("exec shop_db rm /data/rows");
+    let failed = host.swarmlet(&["cluster", "backups", "run"]).unwrap();
+    check_refused(&failed, 1, "volume shop_data: ");
+    assert_eq!(
+        sets(),
+        [
+            "complete [shop_data,shop_uploads]",
+            "incomplete [shop_uploads]"
+        ]
+    );
+    let findings = host.swarmlet(&["doctor"]).unwrap().stdout;
+    assert!(findings.contains("1 attempt failed"), "{findings}");
+    assert_eq!(
+        ok("service ps --quiet shop_db"),
+        database,
+        "a dump stops no task"
+    );
+    wait_until(LATER, "the task of web", || {
+        let tasks = cluster.tasks(host, "shop_web")?;
+        Ok(tasks.iter().any(|task| task.is("Running")).then_some(()))
+    })
+    .unwrap();
+
+    // Without a task, the files take the place of the dump.
+    ok("service scale shop_db=0");
+    ok("cluster backups run");
+    assert_eq!(sets(), ["complete [shop_data,shop_uploads]"]);
+}

@@ -1,0 +1,169 @@
+//! One attempt to complete a backup set.
+
+use std::time::Duration;
+
+use swarmlet_aws::store::{Store, StoreError};
+use swarmlet_core::backup_schedule::marked;
+use swarmlet_core::backup_sets::{self, BackupSet, Item};
+use swarmlet_core::model::{
+    BackupMethod, BackupSchedule, ClusterId, GoodBackup, Location, Timestamp,
+};
+use swarmlet_core::operations::running_user;
+use swarmlet_core::state::State;
+use tokio::time::timeout;
+
+use crate::cluster_backup;
+use crate::raft::Raft;
+use crate::volumes::{VolumeBackup, Volumes};
+
+/// How long a volume may be busy before its backup begins. The operation of a dead leader ends after 15 s, and its tasks
+/// then start again.
+const BUSY_WAIT: Duration = Duration::from_secs(60);
+
+/// The time limit for one volume, unless the interval is longer. A dump that hangs must not end all backups.
+const VOLUME_LIMIT: Duration = Duration::from_secs(6 * 3600);
+
+const MARKER: &[u8] =
+    b"The leader of a swarmlet cluster made this set, and removes it when it expires.\n";
+
+pub(super) struct Attempt<'a> {
+    pub(super) raft: &'a Raft,
+    pub(super) volumes: &'a Volumes,
+    pub(super) store: Store,
+    pub(super) schedule: &'a BackupSchedule,
+    pub(super) cluster: &'a ClusterId,
+    pub(super) set: Timestamp,
+}
+
+/// How an attempt ended. Without a success and a failure, a user's backup has the set's name.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) good: Option<GoodBackup>,
+    /// What has failed, as `cluster` or `volume NAME`, with the reason.
+    pub(super) failures: Vec<(String, String)>,
+}
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+impl Attempt<'_> {
+    pub(super) async fn run(&self) -> Outcome {
+        let mut outcome = Outcome::default();
+        if let Err(error) = self.complete(&mut outcome).await {
+            outcome
+                .failures
+                .push(("cluster".to_owned(), error.to_string()));
+        }
+        outcome
+    }
+
+    async fn complete(&self, outcome: &mut Outcome) -> Result<(), Failure> {
+        let known = self.store.sets(&self.location()).await?.pop();
+        if known.as_ref().is_some_and(|set| !set.is_scheduled()) {
+            return Ok(());
+        }
+        // A restored cluster finds the set open from which it came. That set must stay as it is.
+        if !known.as_ref().is_some_and(BackupSet::is_complete) {
+            self.begin().await?;
+            let mut missing = Vec::from_iter(marked(&self.raft.state()));
+            missing.retain(|(name, _)| {
+                let item = Item::Volume(name.clone());
+                known
+                    .as_ref()
+                    .is_none_or(|set| !set.items.contains_key(&item))
+            });
+            // Dumps come first, because a copy of files restarts the tasks that they need.
+            missing.sort_by_key(|(_, method)| *method == BackupMethod::Files);
+            for (name, method) in missing {
+                if let Err(error) = self.volume(&name, method).await {
+                    outcome
+                        .failures
+                        .push((format!("volume {name}"), error.to_string()));
+                }
+            }
+            if !outcome.failures.is_empty() {
+                return Ok(());
+            }
+            self.state().await?;
+        }
+        let own = self.schedule.destination.join(self.cluster.as_str());
+        let sets = self.store.sets(&own).await?;
+        let set = sets
+            .iter()
+            .find(|it| it.time == self.set && it.is_complete());
+        let set = set.ok_or_else(|| {
+            format!("{own} does not list the backup that was just stored: check the server")
+        })?;
+        let volumes = set.items.keys().filter_map(Item::volume).count();
+        outcome.good = Some(GoodBackup {
+            set: self.set,
+            at: self.raft.now(),
+            bytes: set.items.values().sum(),
+            volumes: u32::try_from(volumes).unwrap_or(u32::MAX),
+        });
+        for old in backup_sets::expired(&sets, self.cluster, self.set, self.schedule.keep) {
+            let removed = self.store.delete_set(old).await;
+            removed.map_err(|error| {
+                format!("the new set is complete, but an old one stays: {error}")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Also shows that the destination works, before any task stops.
+    async fn begin(&self) -> Result<(), StoreError> {
+        self.store.discard_unfinished(&self.location()).await?;
+        let mut upload = self.store.put(&self.place_of(&Item::Marker)).await?;
+        upload.write(MARKER).await?;
+        upload.finish().await.map(drop)
+    }
+
+    async fn volume(&self, name: &str, method: BackupMethod) -> Result<(), Failure> {
+        let dump = match method {
+            BackupMethod::Files => None,
+            BackupMethod::Dump(command) => Some(command),
+        };
+        let is_free = |state: &State| {
+            state.operation_on(name).is_none()
+                && (dump.is_none() || running_user(state, name).is_ok())
+        };
+        let mut states = self.raft.watch_state();
+        // After the time limit, the backup says what is in its way.
+        drop(timeout(BUSY_WAIT, states.wait_for(|state| is_free(state))).await);
+        let request = VolumeBackup {
+            dump,
+            ..VolumeBackup::of(name)
+        };
+        let key = cluster_backup::key(&self.raft.state())?;
+        let place = self.place_of(&Item::Volume(name.to_owned()));
+        let output = self.store.put(&place).await?.blocking();
+        let limit = VOLUME_LIMIT.max(self.schedule.interval);
+        let ended = timeout(limit, self.volumes.back_up(&request, &key, output)).await;
+        let late = |_| format!("it did not end within {} hours", limit.as_secs() / 3600);
+        let (output, _, done) = ended.map_err(late)??;
+        output.into_inner().finish().await?;
+        tracing::info!(%place, "{}", done.summary);
+        Ok(())
+    }
+
+    async fn state(&self) -> Result<(), Failure> {
+        // A manager that no longer leads must not complete the set.
+        let state = self.raft.linearizable().await?;
+        let output = self
+            .store
+            .put(&self.place_of(&Item::Cluster))
+            .await?
+            .blocking();
+        let (output, _) =
+            tokio::task::spawn_blocking(move || cluster_backup::write(&state, output)).await??;
+        output.into_inner().finish().await?;
+        Ok(())
+    }
+
+    fn location(&self) -> Location {
+        backup_sets::set_location(&self.schedule.destination, self.cluster, self.set)
+    }
+
+    fn place_of(&self, item: &Item) -> Location {
+        self.location().join(&item.name())
+    }
+}
