@@ -203,6 +203,8 @@ impl Agent {
         let kept = load(store.clone()).await;
         let (vault, files) = open_files(&config, &identities).await?;
         let mut ports = Ports::new(&config.node, config.local, config.task_ports, kept.ports);
+        let listeners = kept.table.iter().flat_map(|table| &table.listeners);
+        ports.avoid(listeners.map(|listener| listener.listen.port));
         let probe = ports.for_probes();
         let bound = probe.as_ref().and_then(|probe| probe.local_addr().ok());
         let probe_port = bound.map_or(0, |address| address.port());

@@ -4,6 +4,9 @@
 //! collides with outgoing connections, and the engine might give a port to another task while old tables still
 //! contain it. A used port is assigned again only after the node uses a table without the port's task and
 //! [`COOLDOWN`] has passed.
+//!
+//! A service may publish a port of the range. The balancer then listens on it, so it is not free. Ports that are known
+//! to be published are also avoided while nothing listens: after a reboot, and between two tasks with `mode=host`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -62,6 +65,8 @@ pub(crate) struct Ports {
     changed: bool,
     /// The port that answers the probes of other nodes.
     probed: Option<u16>,
+    /// Ports that services publish, or have published since the agent started.
+    published: BTreeSet<u16>,
 }
 
 impl Ports {
@@ -86,7 +91,13 @@ impl Ports {
             saved,
             changed: false,
             probed: None,
+            published: BTreeSet::new(),
         }
+    }
+
+    /// Keeps published ports from being assigned.
+    pub(crate) fn avoid(&mut self, published: impl IntoIterator<Item = u16>) {
+        self.published.extend(published);
     }
 
     /// Takes a port out of the range for the probes of other nodes, which test whether the range is reachable. It is
@@ -98,6 +109,7 @@ impl Ports {
         }
         let held: BTreeSet<u16> = self.saved.held.values().flatten().map(|p| p.host).collect();
         let free = |port: &u16| !held.contains(port) && !self.saved.resting.contains_key(port);
+        let free = |port: &u16| free(port) && !self.published.contains(port);
         for port in (first..=last).rev().filter(free) {
             match TcpListener::bind((self.address, port)) {
                 Ok(listener) => {
@@ -132,6 +144,7 @@ impl Ports {
         if let Some(ports) = self.saved.held.get(&task.id) {
             return Ok(ports.clone());
         }
+        self.avoid(task.ports.iter().map(|port| port.published));
         let mut ports: Vec<TaskPort> = Vec::with_capacity(task.ports.len());
         for spec in &task.ports {
             let host = match spec.mode {
@@ -228,6 +241,7 @@ impl Ports {
             self.next = if port >= last { first } else { port + 1 };
             if in_use.contains(&port)
                 || self.probed == Some(port)
+                || self.published.contains(&port)
                 || self.saved.resting.contains_key(&port)
             {
                 continue;
@@ -305,6 +319,16 @@ mod tests {
             .unwrap();
         assert!(!hosts(&first).contains(&other[0].host));
         assert_ne!(first[0].host, first[1].host);
+    }
+
+    #[test]
+    fn published_ports_are_avoided() {
+        let mut ports = ports((30_290, 30_292));
+        ports.avoid([30_290]);
+        let task = publishing(1, &[30_291], PortMode::Ingress);
+        assert_eq!(hosts(&ports.allot(&task, Timestamp(0)).unwrap()), [30_292]);
+        let other = ports.allot(&publishing(2, &[80], PortMode::Ingress), Timestamp(0));
+        assert_eq!(other, Err(PortError::Exhausted(30_290, 30_292)));
     }
 
     #[test]

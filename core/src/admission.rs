@@ -3,7 +3,9 @@
 //! The leader checks this before it proposes a change. `apply` does not: whether a log entry is accepted must not
 //! depend on a node that joins at the same moment.
 
-use crate::model::{InvalidSpec, NodeDescription, PortSpec, PublishedPort, ServiceSpec};
+use crate::model::{
+    InvalidSpec, NodeDescription, PortMode, PortSpec, PublishedPort, ServiceSpec, Task,
+};
 use crate::state::State;
 
 /// Limit for the total size of the specifications of a service's tasks. The managers store one specification for all
@@ -32,6 +34,7 @@ pub fn service(
     for port in &spec.ports {
         if port.published != 0 && !was_published(port) {
             published(state, port)?;
+            not_of_a_task(state, port)?;
         }
     }
     let limit = |spec: &ServiceSpec| spec.task.resources.limits.nano_cpus;
@@ -99,6 +102,47 @@ fn published(state: &State, port: &PortSpec) -> Result<(), InvalidSpec> {
     }
 }
 
+/// Refuses a port of the range for tasks that a node has already given away. Later tasks avoid it.
+fn not_of_a_task(state: &State, port: &PortSpec) -> Result<(), InvalidSpec> {
+    let number = port.published;
+    for node in state.nodes() {
+        let NodeDescription {
+            hostname,
+            task_ports: (first, last),
+            probe_port,
+            ..
+        } = &node.description;
+        if !(*first..=*last).contains(&number) {
+            continue;
+        }
+        if number == *probe_port {
+            return Err(InvalidSpec(format!(
+                "port {number} cannot be published: node {hostname} answers the probes of other nodes on it: choose \
+                 another published port"
+            )));
+        }
+        let has_it = |task: &&Task| {
+            let mut ports = task.status.ports.iter();
+            // A port that the task publishes itself is a matter for `apply` and the scheduler.
+            !task.status.state.is_terminal()
+                && ports.any(|own| (own.host, own.protocol) == (number, port.protocol))
+                && !task
+                    .ports
+                    .iter()
+                    .any(|own| own.mode == PortMode::Host && own.published == number)
+        };
+        if let Some(task) = state.tasks_on(&node.id).find(has_it) {
+            return Err(InvalidSpec(format!(
+                "port {number} cannot be published yet: task {} has it on node {hostname}: move the task to another \
+                 port with `swarmlet service update --force {}`",
+                task.name(),
+                task.service_name
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn cpu_limit(state: &State, nano_cpus: u64) -> Result<(), InvalidSpec> {
     let nodes = state.nodes().map(|node| &node.description);
     let Some(largest) = nodes.max_by_key(|node| node.resources.nano_cpus) else {
@@ -138,7 +182,6 @@ pub fn node(state: &State, description: &NodeDescription) -> Result<(), Publishe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::PortMode;
     use crate::testing::{World, ingress, service_id, spec};
 
     /// A state with two nodes. `n2` uses other ports than the default.
@@ -166,12 +209,13 @@ mod tests {
     fn ports_that_a_node_uses_cannot_be_published() {
         check(|spec| spec.ports = vec![ingress(80, 9000)], Ok(()));
         check(|spec| spec.ports = vec![ingress(0, 80)], Ok(()));
-        let tasks = "port 27017 cannot be published: node n1 uses 20000-29999 for its tasks: choose \
-                     another published port, or start the nodes with another --task-ports";
-        check(|spec| spec.ports = vec![ingress(27_017, 80)], Err(tasks));
+        check(|spec| spec.ports = vec![ingress(27_017, 80)], Ok(()));
+        let tasks = "port 29999 cannot be published: node n1 uses it as the last of its task ports 20000-29999: \
+                     choose another published port, or start the nodes with another --task-ports";
+        check(|spec| spec.ports = vec![ingress(29_999, 80)], Err(tasks));
         let host = || PortSpec {
             mode: PortMode::Host,
-            ..ingress(27_017, 80)
+            ..ingress(29_999, 80)
         };
         check(|spec| spec.ports = vec![host()], Err(tasks));
         check(
@@ -184,14 +228,30 @@ mod tests {
     }
 
     #[test]
+    fn a_port_that_a_task_has_is_refused_with_the_cure() {
+        let mut world = World::new(1);
+        let mut ng = spec("ng", 1);
+        ng.ports = vec![ingress(80, 80)];
+        world.create(1, ng);
+        world.settle();
+        world.run_all();
+        let mut db = spec("db", 1);
+        db.ports = vec![ingress(20_001, 80)];
+        let error = service(&world.state, None, &db).unwrap_err().to_string();
+        assert!(error.contains("service update --force ng"), "{error}");
+        db.ports = vec![ingress(20_002, 80)];
+        assert_eq!(service(&world.state, None, &db), Ok(()));
+    }
+
+    #[test]
     fn what_was_there_before_is_not_refused_again() {
         let mut before = spec("ng", 1);
-        before.ports = vec![ingress(8080, 80)];
+        before.ports = vec![ingress(8999, 80)];
         let mut after = before.clone();
         after.ports.push(ingress(80, 81));
         let state = world().state;
         assert_eq!(service(&state, Some(&before), &after), Ok(()));
-        after.ports.push(ingress(8081, 81));
+        after.ports.push(ingress(9000, 81));
         assert!(service(&state, Some(&before), &after).is_err());
     }
 
@@ -244,11 +304,13 @@ mod tests {
             "port 8080 is published by service ng, but this node would use it for its daemon: \
              start its daemon with another --listen-addr, --http-addr or --relay-addr"
         );
-        joining.task_ports = (8000, 8999);
+        (joining.daemon_ports, joining.task_ports) = (vec![2377], (8000, 8999));
+        assert_eq!(node(&world.state, &joining), Ok(()));
+        joining.task_ports = (8000, 8080);
         assert_eq!(
             node(&world.state, &joining).unwrap_err().to_string(),
-            "port 8080 is published by service ng, but this node would use 8000-8999 for its \
-             tasks: start its daemon with another --task-ports"
+            "port 8080 is published by service ng, but this node would use it as the last of its task ports \
+             8000-8080: start its daemon with another --task-ports"
         );
         world.ok(crate::command::Command::RemoveService { id: service_id(1) });
         assert_eq!(node(&world.state, &joining), Ok(()));

@@ -229,7 +229,7 @@ fn ports_of_swarmlet_are_not_published() {
         &["service", "create", "--name=ng", "-p", &publish, "whoami"],
     );
     let token = cluster.ok(0, &["join-token", "-q", "worker"]).stdout;
-    let range = format!("{port}-{}", port + 10);
+    let range = format!("{}-{port}", port - 10);
     let join = [
         "join",
         "--task-ports",

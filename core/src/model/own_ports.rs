@@ -1,4 +1,7 @@
 //! Ports that a node uses itself, and that services therefore cannot publish.
+//!
+//! Of the range for tasks, only the last port is reserved: it answers the probes of other nodes. Agents give tasks no
+//! port that a service publishes.
 
 use std::fmt;
 
@@ -34,14 +37,16 @@ impl Use {
 impl fmt::Display for Use {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tasks(first, last) => write!(f, "{first}-{last} for its tasks"),
+            Self::Tasks(first, last) => {
+                write!(f, "it as the last of its task ports {first}-{last}")
+            }
             Self::Daemon => f.write_str("it for its daemon"),
         }
     }
 }
 
 impl NodeDescription {
-    /// Ports that the node uses itself. No service can publish them.
+    /// Ports that the node uses itself.
     #[must_use]
     pub fn own_ports(&self) -> OwnPorts<'_> {
         OwnPorts {
@@ -52,16 +57,16 @@ impl NodeDescription {
 }
 
 impl OwnPorts<'_> {
-    /// Whether the node uses a port itself.
+    /// Whether the node may use a port itself. Such a port is never chosen automatically.
     #[must_use]
     pub fn include(&self, port: u16, protocol: Protocol) -> bool {
-        self.using(port, protocol).is_some()
+        (self.tasks.0..=self.tasks.1).contains(&port) || self.using(port, protocol).is_some()
     }
 
-    /// What the node uses a port for; `None` if it does not use it.
+    /// What the node reserves a port for; `None` if a service may publish it.
     pub(crate) fn using(&self, port: u16, protocol: Protocol) -> Option<Use> {
         let (first, last) = self.tasks;
-        if (first..=last).contains(&port) {
+        if port == last {
             return Some(Use::Tasks(first, last));
         }
         let listens = protocol == Protocol::Tcp && self.daemon.contains(&port);
