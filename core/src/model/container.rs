@@ -82,7 +82,7 @@ impl TaskSpec {
 pub struct ContainerSpec {
     /// Image reference (`docker` runtime) or path of an executable (`process` runtime).
     pub image: String,
-    /// Replaces the image's entrypoint, unless empty.
+    /// Replaces the image's entrypoint, unless empty. One empty word removes the image's entrypoint.
     #[serde(rename = "Command")]
     pub entrypoint: Vec<String>,
     /// Replaces the image's arguments, unless empty.

@@ -67,7 +67,8 @@ impl Preference {
     /// A preference for an attribute; `None` if nodes have no such attribute.
     #[must_use]
     pub fn spread(attribute: &str) -> Option<Self> {
-        (is_attribute(attribute) && attribute != "node.ip").then(|| Self(attribute.to_owned()))
+        let attribute = in_lower_case(attribute);
+        (is_attribute(&attribute) && attribute != "node.ip").then_some(Self(attribute))
     }
 }
 
@@ -194,7 +195,7 @@ impl FromStr for Constraint {
             .ok_or_else(invalid)?;
         let (key, value) = (text[..position].trim(), text[position + 2..].trim());
         let constraint = Self {
-            key: key.to_owned(),
+            key: in_lower_case(key),
             op,
             value: value.to_owned(),
         };
@@ -217,6 +218,13 @@ impl Serialize for Constraint {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
+}
+
+/// Docker also accepts `node.Labels.zone` and `Node.Role`. The name of a label keeps its case.
+fn in_lower_case(attribute: &str) -> String {
+    let second_dot = attribute.match_indices('.').nth(1);
+    let (kind, label) = attribute.split_at(second_dot.map_or(attribute.len(), |(at, _)| at));
+    kind.to_ascii_lowercase() + label
 }
 
 /// Whether constraints and preferences may use this attribute.
@@ -298,6 +306,7 @@ mod tests {
             assert_eq!(found.map_err(String::as_str), expected, "{text}");
         }
         check("spread=node.labels.zone", Ok("node.labels.zone"));
+        check("spread=node.Labels.Zone", Ok("node.labels.Zone"));
         check("spread = engine.labels.rack", Ok("engine.labels.rack"));
         check(
             "zone",

@@ -137,6 +137,12 @@ impl PortSpec {
         })
     }
 
+    /// Whether two services cannot have this port and the other one. Ports with `mode=host` can be on different nodes.
+    #[must_use]
+    pub fn excludes(&self, other: &Self) -> bool {
+        [self.mode, other.mode].contains(&PortMode::Ingress) && self.conflict(other).is_some()
+    }
+
     pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
         let same_number = self.published != 0
             && (self.published, self.protocol) == (other.published, other.protocol);

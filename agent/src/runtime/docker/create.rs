@@ -50,7 +50,11 @@ pub(super) fn body(
         hostname,
         user: container.settings.user.clone(),
         env: Some(env),
-        entrypoint: list(&container.entrypoint),
+        // For the engine, an empty list removes the image's entrypoint and keeps its command.
+        entrypoint: match container.entrypoint.as_slice() {
+            [only] if only.is_empty() => Some(Vec::new()),
+            words => list(words),
+        },
         cmd: list(&container.args),
         working_dir: container.settings.workdir.clone(),
         stop_signal: container.settings.stop_signal.clone(),

@@ -129,7 +129,9 @@ fn limits(driver: Option<&LogDriver>) -> Result<Limits, RuntimeError> {
 
 fn command(container: &ContainerSpec, own: &Path) -> Result<(PathBuf, Vec<String>), RuntimeError> {
     let mut args = container.args.clone();
-    if let Some((program, first)) = container.entrypoint.split_first() {
+    if let Some((program, first)) = container.entrypoint.split_first()
+        && !program.is_empty()
+    {
         args.splice(0..0, first.iter().cloned());
         return Ok((executable(program)?, args));
     }
