@@ -1,12 +1,13 @@
 //! What services share: the networks, volumes, secrets and configs at the top of a Compose file.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use swarmlet_core::model::{Cidr, FileSpec, NAMESPACE_LABEL, NetworkSpec, VolumeDriver};
+use swarmlet_core::model::{FileSpec, NAMESPACE_LABEL, NetworkSpec, VolumeDriver};
 
 use crate::item::Item;
+use crate::spelling::advice;
 
 /// The network of services that name none.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
@@ -60,12 +61,6 @@ pub(crate) struct Definition<'a> {
     /// Whether it exists outside the stack, so that the stack neither creates nor removes it.
     pub(crate) external: bool,
     pub(crate) labels: BTreeMap<String, String>,
-    /// Networks only.
-    pub(crate) internal: bool,
-    /// Networks only.
-    subnet: Option<Cidr>,
-    /// Networks only.
-    mtu: Option<u32>,
     /// Volumes only.
     pub(crate) driver: VolumeDriver,
     /// Secrets and configs only.
@@ -85,7 +80,11 @@ pub(crate) enum Content<'a> {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Definitions<'a>(BTreeMap<(Kind, String), Definition<'a>>);
+pub(crate) struct Definitions<'a> {
+    all: BTreeMap<(Kind, String), Definition<'a>>,
+    /// Their names in the cluster.
+    names: BTreeSet<String>,
+}
 
 impl<'a> Definitions<'a> {
     pub(crate) fn read(document: &Item<'a>, stack: &str) -> Self {
@@ -105,30 +104,56 @@ impl<'a> Definitions<'a> {
                 );
             }
         }
-        Self(all)
+        let names = all.values().map(|one| one.name.clone()).collect();
+        Self { all, names }
+    }
+
+    pub(crate) fn get(&self, kind: Kind, key: &str) -> Option<&Definition<'a>> {
+        self.all.get(&(kind, key.to_owned()))
     }
 
     /// The definition that a service uses. `user` is the place in the service, for the error if there is none.
     pub(crate) fn find(&self, kind: Kind, key: &str, user: &Item<'_>) -> Option<&Definition<'a>> {
-        let found = self.0.get(&(kind, key.to_owned()));
-        match found {
-            Some(definition) => definition.is_used.set(true),
-            None => user.error(format!(
-                "{kind} {key} is not defined: add it under {}: at the top of the file",
-                kind.key()
-            )),
+        let found = self.get(kind, key);
+        if let Some(definition) = found {
+            definition.is_used.set(true);
+        } else if !user.log.is_full() {
+            let known = self.all.keys().filter(|(found, _)| *found == kind);
+            let add = format!("add it under {}: at the top of the file", kind.key());
+            let advice = advice(key, known.map(|(_, key)| key.as_str()), &add);
+            user.error(format!("{kind} {key} is not defined: {advice}"));
         }
         found
     }
 
     /// Whether anything in the file has this name in the cluster.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.0.values().any(|definition| definition.name == name)
+        self.names.contains(name)
+    }
+
+    /// The networks to create. As in Compose, the settings of the others do not matter.
+    pub(crate) fn networks(&self) -> Vec<NetworkSpec> {
+        let mut specs: Vec<NetworkSpec> = Vec::new();
+        for network in self.own(Kind::Network) {
+            let spec = network.network_spec();
+            if specs.iter().any(|other| other.name == spec.name) && network.item.name.contains('.')
+            {
+                network.item.error(format!(
+                    "another network has the same name {} in the cluster: rename one of them",
+                    spec.name
+                ));
+            }
+            specs.push(spec);
+        }
+        specs
     }
 
     /// What the stack has to create: the definitions that services use.
     pub(crate) fn own(&self, kind: Kind) -> impl Iterator<Item = &Definition<'a>> {
-        let of_kind = self.0.iter().filter(move |((found, _), _)| *found == kind);
+        let of_kind = self
+            .all
+            .iter()
+            .filter(move |((found, _), _)| *found == kind);
         of_kind
             .map(|(_, definition)| definition)
             .filter(|definition| definition.is_used.get() && !definition.external)
@@ -142,9 +167,6 @@ impl<'a> Definition<'a> {
             name,
             external: false,
             labels: [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into(),
-            internal: false,
-            subnet: None,
-            mtu: None,
             driver: VolumeDriver::default(),
             content: None,
             is_template: false,
@@ -169,7 +191,9 @@ impl<'a> Definition<'a> {
                 "external" => found.external = field.flag().unwrap_or_default(),
                 "labels" => found.labels.extend(field.map()),
                 _ => match kind {
-                    Kind::Network => found.network(&field),
+                    // The settings are read once a service uses the network.
+                    Kind::Network if NETWORK.contains(&field.name) || field.name == "driver" => {}
+                    Kind::Network => field.unknown(&[&COMMON[..], &NETWORK].concat()),
                     Kind::Volume => found.volume(&field),
                     Kind::Secret | Kind::Config => found.file(&field),
                 },
@@ -186,6 +210,10 @@ impl<'a> Definition<'a> {
                 ));
             }
         }
+        if kind == Kind::Network {
+            // In the cluster's DNS, a dot separates a service from its network.
+            found.name = found.name.replace('.', "-");
+        }
         found
     }
 
@@ -195,61 +223,6 @@ impl<'a> Definition<'a> {
             "driver_opts" => self.driver.options = field.map(),
             crate::backup::KEY => {}
             _ => field.unknown(&[&COMMON[..], &VOLUME].concat()),
-        }
-    }
-
-    fn network(&mut self, field: &Item<'a>) {
-        match field.name {
-            "internal" => self.internal = field.flag().unwrap_or_default(),
-            "driver" => match field.text().unwrap_or_default() {
-                // Every network connects containers of all nodes, so it does what both drivers do.
-                "" | "default" | "bridge" | "overlay" => {}
-                other => field.error(format!(
-                    "unsupported network driver {other}: remove the key"
-                )),
-            },
-            "attachable" => field.ignore("only containers of the cluster can use its networks"),
-            "driver_opts" => self.network_options(field),
-            "enable_ipv4" | "enable_ipv6" => field.ignore("networks of containers use IPv4"),
-            "ipam" => self.ipam(field),
-            _ => field.unknown(&[&COMMON[..], &NETWORK].concat()),
-        }
-    }
-
-    /// An invalid MTU is only a warning, because files with one were always accepted.
-    fn network_options(&mut self, options: &Item<'a>) {
-        let mtu = options.entry(NetworkSpec::MTU_OPTION);
-        if mtu.is_none() || options.entries().len() > 1 {
-            options.ignore("options of network drivers have no effect, except for the MTU");
-        }
-        if let Some(mtu) = mtu {
-            let parsed = NetworkSpec::parse_mtu(mtu.text().unwrap_or_default());
-            self.mtu = parsed.map_err(|reason| mtu.ignore(reason)).ok();
-        }
-    }
-
-    fn ipam(&mut self, ipam: &Item<'a>) {
-        for field in ipam.entries() {
-            match field.name {
-                "driver" if matches!(field.text(), None | Some("default")) => {}
-                "driver" => field.error("unsupported IPAM driver: remove the key"),
-                "options" => field.ignore("options of network drivers have no effect"),
-                "config" => {
-                    for entry in field.items().iter().flat_map(Item::entries) {
-                        match entry.name {
-                            "subnet" if self.subnet.is_some() => {
-                                entry.error("a network has one subnet: remove the others");
-                            }
-                            "subnet" => self.subnet = entry.parsed(str::parse),
-                            "gateway" | "ip_range" | "aux_addresses" => {
-                                entry.ignore("swarmlet chooses the addresses in a subnet");
-                            }
-                            _ => entry.unknown(&["subnet", "gateway", "ip_range", "aux_addresses"]),
-                        }
-                    }
-                }
-                _ => field.unknown(&["driver", "config", "options"]),
-            }
         }
     }
 
@@ -277,17 +250,91 @@ impl<'a> Definition<'a> {
     }
 
     /// The specification of a network.
-    pub(crate) fn network_spec(&self) -> NetworkSpec {
-        let spec = NetworkSpec {
+    fn network_spec(&self) -> NetworkSpec {
+        let mut spec = NetworkSpec {
             name: self.name.clone(),
             labels: self.labels.clone(),
-            internal: self.internal,
-            subnet: self.subnet,
-            mtu: self.mtu,
+            internal: false,
+            subnet: None,
+            mtu: None,
         };
+        // The item of an implicit network is the whole file.
+        if !self.item.path.is_empty() {
+            for field in self.item.entries() {
+                network_setting(&mut spec, &field);
+            }
+        }
         if let Err(error) = spec.validate() {
-            self.item.error(error);
+            let without = NetworkSpec {
+                subnet: None,
+                ..spec.clone()
+            };
+            let key = if without.validate().is_ok() {
+                "ipam"
+            } else {
+                "name"
+            };
+            let field = self.item.entry(key);
+            field.as_ref().unwrap_or(&self.item).error(error);
         }
         spec
+    }
+}
+
+fn network_setting(spec: &mut NetworkSpec, field: &Item<'_>) {
+    match field.name {
+        "internal" => spec.internal = field.flag().unwrap_or_default(),
+        "driver" => match field.text().unwrap_or_default() {
+            // Every network connects containers of all nodes, so it does what both drivers do.
+            "" | "default" | "bridge" | "overlay" => {}
+            other => field.error(format!(
+                "unsupported network driver {other}: remove the key"
+            )),
+        },
+        "attachable" => field.ignore("only containers of the cluster can use its networks"),
+        "driver_opts" => network_options(spec, field),
+        "enable_ipv4" | "enable_ipv6" => field.ignore("networks of containers use IPv4"),
+        "ipam" => ipam(spec, field),
+        _ => {}
+    }
+}
+
+/// An invalid MTU is only a warning, because files with one were always accepted.
+fn network_options(spec: &mut NetworkSpec, options: &Item<'_>) {
+    let mtu = options.entry(NetworkSpec::MTU_OPTION);
+    if mtu.is_none() || options.entries().len() > 1 {
+        options.ignore("options of network drivers have no effect, except for the MTU");
+    }
+    if let Some(mtu) = mtu {
+        let parsed = NetworkSpec::parse_mtu(mtu.text().unwrap_or_default());
+        spec.mtu = parsed.map_err(|reason| mtu.ignore(reason)).ok();
+    }
+}
+
+fn ipam(spec: &mut NetworkSpec, ipam: &Item<'_>) {
+    for field in ipam.entries() {
+        match field.name {
+            "driver" if matches!(field.text(), None | Some("default")) => {}
+            "driver" => field.error("unsupported IPAM driver: remove the key"),
+            "options" => field.ignore("options of network drivers have no effect"),
+            "config" => {
+                for entry in field.items().iter().flat_map(Item::entries) {
+                    match entry.name {
+                        "subnet" if entry.text().is_some_and(|text| text.contains(':')) => {
+                            entry.ignore("networks of containers use IPv4");
+                        }
+                        "subnet" if spec.subnet.is_some() => {
+                            entry.error("a network has one subnet: remove the others");
+                        }
+                        "subnet" => spec.subnet = entry.parsed(str::parse),
+                        "gateway" | "ip_range" | "aux_addresses" => {
+                            entry.ignore("swarmlet chooses the addresses in a subnet");
+                        }
+                        _ => entry.unknown(&["subnet", "gateway", "ip_range", "aux_addresses"]),
+                    }
+                }
+            }
+            _ => field.unknown(&["driver", "config", "options"]),
+        }
     }
 }

@@ -150,7 +150,7 @@ pub(crate) fn restart(service: &Item<'_>, deploy: Option<&Item<'_>>) -> RestartP
         // Its keys are in the table of settings.
         return RestartPolicy::default();
     }
-    if let Some(restart) = service.entry("restart").filter(given) {
+    if let Some(restart) = service.entry("restart").filter(|field| !field.is_empty()) {
         return restart.parsed(short_restart).unwrap_or_default();
     }
     RestartPolicy {
@@ -165,7 +165,7 @@ pub(crate) fn restart_key<'a>(service: &Item<'a>, deploy: Option<&Item<'a>>) -> 
     let policy = deploy.and_then(|deploy| deploy.entry("restart_policy"));
     match policy.filter(given) {
         Some(policy) => policy.entry("condition").filter(given),
-        None => service.entry("restart").filter(given),
+        None => service.entry("restart").filter(|field| !field.is_empty()),
     }
 }
 

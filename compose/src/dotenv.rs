@@ -2,74 +2,106 @@
 
 use std::sync::Arc;
 
+use crate::limits::MAX_ENTRIES;
 use crate::message::{Log, Position};
-use crate::variables::Variables;
+use crate::variables::{Values, replaced};
 
-/// The variables of a file, in its order. A name without a value takes the one of `outer`, if it has any.
+/// What may stand between the parts of a line.
+const BLANKS: [char; 7] = [' ', '\t', '\u{b}', '\u{c}', '\r', '\u{85}', '\u{a0}'];
+
+/// Adds the variables of a file to `found`. Within values, the variables of `outer` win over those of `found`. A name
+/// without a value takes the one of `outer`, if it has any.
 pub(crate) fn parse(
     file: &Arc<str>,
     content: &str,
-    outer: &Variables,
+    outer: &[&Values],
+    found: &mut Values,
     log: &Log,
-) -> Vec<(String, String)> {
-    let content = content.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let mut found: Vec<(String, String)> = Vec::new();
-    let mut scope = outer.clone();
-    let mut rest = content.as_str();
-    loop {
-        rest = rest.trim_start();
+) {
+    let mut at = Position::whole_file(Arc::clone(file));
+    if log.spend(&at, "", 0, content.len()).is_none() {
+        return;
+    }
+    let content = content.replace("\r\n", "\n");
+    let (mut rest, mut counted) = (content.as_str(), 0);
+    (at.line, at.column) = (1, 1);
+    for count in 0.. {
+        rest = statement(rest);
         if rest.is_empty() {
-            return found;
+            return;
         }
-        let at = Position {
-            file: Arc::clone(file),
-            line: content[..content.len() - rest.len()].matches('\n').count() + 1,
-            column: 1,
-        };
-        let next_line = &rest[line_end(rest)..];
-        if rest.starts_with('#') {
-            rest = next_line;
-            continue;
+        let start = content.len() - rest.len();
+        at.line += content[counted..start].matches('\n').count();
+        counted = start;
+        if count == MAX_ENTRIES {
+            let text = format!("the file has more than {MAX_ENTRIES} variables: use fewer of them");
+            return log.error(&at, "", text);
         }
-        let end = rest.find(['=', ':', '\n']).unwrap_or(rest.len());
-        let name = rest[..end].trim_end();
-        let name = name.strip_prefix("export ").unwrap_or(name).trim_start();
-        if name.is_empty() || !name.chars().all(is_in_name) {
-            log.error(
-                &at,
-                "",
-                format!("invalid variable name {name:?}: expected NAME=VALUE"),
-            );
-            rest = next_line;
-            continue;
-        }
-        if !rest[end..].starts_with(['=', ':']) {
-            found.extend(
-                outer
-                    .get(name)
-                    .map(|value| (name.to_owned(), value.to_owned())),
-            );
-            rest = next_line;
-            continue;
-        }
-        let Some((value, after)) = value(rest[end + 1..].trim_start_matches([' ', '\t'])) else {
-            log.error(&at, name, "the quote is not closed");
-            return found;
-        };
-        rest = after;
-        let value = match value {
-            Raw::Literal(text) => text.to_owned(),
-            Raw::Expanded(text) => scope.replaced(&text, &at, name, log).unwrap_or_default(),
-        };
-        if outer.get(name).is_none() {
-            scope.set(name.to_owned(), value.clone());
-        }
-        found.push((name.to_owned(), value));
+        let after = log
+            .spend(&at, "", 1, 0)
+            .and_then(|()| variable(rest, &at, outer, found, log));
+        rest = after.unwrap_or_default();
     }
 }
 
+/// Skips empty lines and comments.
+fn statement(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start();
+        if !text.starts_with('#') {
+            return text;
+        }
+        text = &text[line_end(text)..];
+    }
+}
+
+/// Reads one variable, and returns the text after it. `None` if that cannot be read.
+fn variable<'a>(
+    text: &'a str,
+    at: &Position,
+    outer: &[&Values],
+    found: &mut Values,
+    log: &Log,
+) -> Option<&'a str> {
+    let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
+    let exported = name
+        .strip_prefix("export")
+        .filter(|name| name.starts_with(BLANKS));
+    let name = exported.unwrap_or(name).trim();
+    if name.is_empty() || !name.chars().all(is_in_name) {
+        let error = format!("invalid variable name {name:?}: expected NAME=VALUE");
+        log.error(at, "", error);
+        return Some(&rest[line_end(rest)..]);
+    }
+    let Some(written) = rest.strip_prefix(['=', ':']) else {
+        if let Some(value) = outer.iter().find_map(|layer| layer.get(name)) {
+            log.spend(at, name, 0, value.len())?;
+            found.insert(name.to_owned(), value.clone());
+        }
+        return Some(rest);
+    };
+    let trimmed = written.trim_start_matches(BLANKS);
+    if trimmed.starts_with('#') && trimmed.len() < written.len() {
+        let text = "the value starts with #, which is no comment here, as in Compose: write \"\" before a comment";
+        log.warn(at, name, text);
+    }
+    let Some((value, rest)) = value(trimmed) else {
+        log.error(at, name, "the quote is not closed");
+        return None;
+    };
+    let value = match value {
+        Raw::Literal(text) => text,
+        Raw::Expanded(text) => {
+            let layers: Vec<&Values> = outer.iter().copied().chain([&*found]).collect();
+            replaced(&text, &layers, at, name, log).unwrap_or_default()
+        }
+    };
+    found.insert(name.to_owned(), value);
+    Some(rest)
+}
+
 fn is_in_name(c: char) -> bool {
-    c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '[' | ']')
+    c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | '[' | ']')
 }
 
 fn line_end(text: &str) -> usize {
@@ -77,67 +109,86 @@ fn line_end(text: &str) -> usize {
 }
 
 /// A value before variables are replaced.
-enum Raw<'a> {
+enum Raw {
     /// In single quotes: used as written.
-    Literal(&'a str),
+    Literal(String),
     Expanded(String),
 }
 
 /// Splits a value from the text after it. `None` if a quote is not closed.
-fn value(text: &str) -> Option<(Raw<'_>, &str)> {
-    if let Some(quoted) = text.strip_prefix('\'') {
-        let (value, after) = quoted.split_once('\'')?;
-        return Some((Raw::Literal(value), &after[line_end(after)..]));
+fn value(text: &str) -> Option<(Raw, &str)> {
+    if let Some(text) = text.strip_prefix('\'') {
+        let (value, after) = quoted(text, '\'')?;
+        return Some((Raw::Literal(value), after));
     }
-    if let Some(quoted) = text.strip_prefix('"') {
-        let (value, after) = unescaped(quoted)?;
-        return Some((Raw::Expanded(value), &after[line_end(after)..]));
+    if let Some(text) = text.strip_prefix('"') {
+        let (value, after) = quoted(text, '"')?;
+        return Some((Raw::Expanded(unescaped(&value)), after));
     }
     let (line, after) = text.split_at(line_end(text));
-    let comment = [" #", "\t#"]
-        .iter()
-        .filter_map(|start| line.find(start))
-        .min();
-    let value = if line.starts_with('#') {
-        ""
-    } else {
-        &line[..comment.unwrap_or(line.len())]
-    };
+    let value = line.split_once(" #").map_or(line, |(value, _)| value);
     Some((Raw::Expanded(value.trim_end().to_owned()), after))
 }
 
-/// The text up to the closing double quote, and the text after it.
-fn unescaped(text: &str) -> Option<(String, &str)> {
+/// The text up to the closing quote, and the text after it. Only a backslash before the quote is removed.
+fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.char_indices();
     while let Some((position, c)) = chars.next() {
         match c {
-            '"' => return Some((value, &text[position + 1..])),
             '\\' => match chars.next()?.1 {
-                'n' => value.push('\n'),
-                'r' => value.push('\r'),
-                't' => value.push('\t'),
-                // A variable's name may follow.
-                '$' => value.push_str("$$"),
-                escaped @ ('"' | '\\') => value.push(escaped),
-                other => value.extend(['\\', other]),
+                next if next == quote => value.push(next),
+                next => value.extend(['\\', next]),
             },
+            c if c == quote => return Some((value, &text[position + 1..])),
             c => value.push(c),
         }
     }
     None
 }
 
+/// Replaces the escape sequences of a text in double quotes.
+fn unescaped(mut text: &str) -> String {
+    let mut value = String::new();
+    while let Some((before, after)) = text.split_once('\\') {
+        value.push_str(before);
+        let (meaning, length) = match after.bytes().next() {
+            Some(b'a') => ('\u{7}', 1),
+            Some(b'b') => ('\u{8}', 1),
+            Some(b'f') => ('\u{c}', 1),
+            Some(b'n') => ('\n', 1),
+            Some(b'r') => ('\r', 1),
+            Some(b't') => ('\t', 1),
+            Some(b'v') => ('\u{b}', 1),
+            Some(b'\\') => ('\\', 1),
+            // The dollar sign stays, and `$$` keeps it from starting a variable.
+            Some(b'$') => ('$', 0),
+            // Compose drops the zero even if no three octal digits follow.
+            Some(b'0') => octal(&after[1..]).map_or(('\\', 1), |c| (c, 4)),
+            _ => ('\\', 0),
+        };
+        value.push(meaning);
+        text = &after[length..];
+    }
+    value + text
+}
+
+fn octal(text: &str) -> Option<char> {
+    let digits = text.get(..3).filter(|digits| !digits.starts_with('+'))?;
+    u8::from_str_radix(digits, 8).ok().map(char::from)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// `tests/answers` compares many more values with those of Compose.
     #[test]
-    fn variables_of_a_file() {
-        let outer = Variables::new(&[("HOME".to_owned(), "/root".to_owned())].into());
+    fn variables_and_messages_of_a_file() {
+        let outer = Values::from([("HOME".to_owned(), "/root".to_owned())]);
         let check = |content: &str, expected: &[(&str, &str)], messages: &[&str]| {
-            let log = Log::default();
-            let found = parse(&".env".into(), content, &outer, &log);
+            let (log, mut found) = (Log::default(), Values::new());
+            parse(&".env".into(), content, &[&outer], &mut found, &log);
             let found: Vec<(&str, &str)> = found
                 .iter()
                 .map(|(name, value)| (&**name, &**value))
@@ -150,21 +201,17 @@ mod tests {
         check("", &[], &[]);
         check(
             "# c\n\nA=1\r\n  B = 2 3 # c\nexport C=#x\nD: d#d",
-            &[("A", "1"), ("B", "2 3"), ("C", ""), ("D", "d#d")],
+            &[("A", "1"), ("B", "2 3"), ("C", "#x"), ("D", "d#d")],
             &[],
         );
-        check("HOME\nNOWHERE\nA=", &[("HOME", "/root"), ("A", "")], &[]);
+        check("NOWHERE\nA=\nHOME", &[("A", ""), ("HOME", "/root")], &[]);
         check(
-            "A='$HOME # \\n' # c\nB=2",
-            &[("A", "$HOME # \\n"), ("B", "2")],
-            &[],
+            "A=\"x\\n$HOME \\$HOME \\\"\r\ny\"\nB= # c",
+            &[("A", "x\n/root $HOME \"\ny"), ("B", "# c")],
+            &[
+                ".env:3: B: the value starts with #, which is no comment here, as in Compose: write \"\" before a comment",
+            ],
         );
-        check(
-            "A=\"x\\n$HOME \\$HOME \\\"\ny\"\nB=2",
-            &[("A", "x\n/root $HOME \"\ny"), ("B", "2")],
-            &[],
-        );
-        check("A=1\nB=${A}${C:-3}$$", &[("A", "1"), ("B", "13$")], &[]);
         check(
             "A=1\n=2\nB C=3\nD=\"x",
             &[("A", "1")],

@@ -1,45 +1,75 @@
 //! Environment variables of a service: `env_file` and `environment`.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use swarmlet_core::model::template;
 
 use crate::dotenv;
+use crate::encoding::{self, INVALID, decode};
 use crate::item::Item;
 use crate::project::Project;
+use crate::variables::Values;
 
 /// The variables of a service. Those of `environment` win over those of `env_file`.
 pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
-    let mut variables = Vec::new();
+    let (mut own, mut unset) = (Values::new(), BTreeSet::new());
+    if let Some(environment) = service.entry("environment") {
+        if environment.is_map() {
+            environment.entries().iter().for_each(warn_about_number);
+        }
+        let outer = project.variables(&environment);
+        for (name, value) in environment.pairs() {
+            // A variable without a value takes the one of the caller's environment. Without that, it is not set at all.
+            let value = value.or_else(|| {
+                let value = outer.get(&name)?;
+                environment.spend(0, value.len())?;
+                Some(value.to_owned())
+            });
+            match value {
+                Some(value) => {
+                    own.insert(name, value);
+                }
+                None => {
+                    own.remove(&name);
+                    unset.insert(name);
+                }
+            }
+        }
+    }
+    let mut variables = Values::new();
     if let Some(files) = service.entry("env_file") {
         let files = if files.is_list() {
             files.items()
         } else {
             vec![files]
         };
-        variables.extend(files.iter().flat_map(|file| env_file(file, project)));
-    }
-    if let Some(environment) = service.entry("environment") {
-        if environment.is_map() {
-            environment.entries().iter().for_each(warn_about_number);
-        }
-        for (name, value) in environment.pairs() {
-            // A variable without a value takes the one of the caller's environment, if there is one.
-            let value = value.or_else(|| project.variables.get(&name).map(str::to_owned));
-            variables.extend(value.map(|value| (name, value)));
+        let mut seen = BTreeSet::new();
+        for file in &files {
+            if let Some((path, content)) = env_file(file, project, &mut seen) {
+                let outer = [&project.variables(file).values, &own];
+                dotenv::parse(&path.into(), &content, &outer, &mut variables, file.log);
+            }
         }
     }
-    variables
-        .into_iter()
-        .map(|(name, value)| format!("{name}={}", literal(value)))
-        .collect()
+    variables.retain(|name, _| !unset.contains(name));
+    variables.extend(own);
+    let entry = |(name, value): (String, String)| {
+        if value.contains(INVALID) {
+            let field = service.entry("env_file").or(service.entry("environment"));
+            let error = encoding::refusal(&format!("variable {name}"));
+            field.as_ref().unwrap_or(service).error(error);
+        }
+        format!("{name}={}", literal(value))
+    };
+    variables.into_iter().map(entry).collect()
 }
 
 fn warn_about_number(entry: &Item<'_>) {
     if entry.is_changed_by_docker() {
         let text = entry.text().unwrap_or_default();
         entry.warn(format!(
-            "the value is {text}, as written, but Docker changes unquoted numbers: write \"{text}\" to get \
+            "the value is {text}, as written, but Docker changes unquoted numbers and dates: write \"{text}\" to get \
              the same everywhere"
         ));
     }
@@ -54,8 +84,13 @@ fn literal(value: String) -> String {
     value.replace("{{", r#"{{"{{"}}"#)
 }
 
-/// `PATH`, or `{path: PATH, required: false}`.
-fn env_file(file: &Item<'_>, project: &Project<'_>) -> Vec<(String, String)> {
+/// Reads `PATH` or `{path: PATH, required: false}`: the path as written, and the content. As in Compose, a file that
+/// was `seen` before counts only at its first place.
+fn env_file<'a>(
+    file: &Item<'a>,
+    project: &Project<'_>,
+    seen: &mut BTreeSet<String>,
+) -> Option<(&'a str, String)> {
     let (mut path, mut is_required) = (None, true);
     if file.is_map() {
         for field in file.entries() {
@@ -69,20 +104,17 @@ fn env_file(file: &Item<'_>, project: &Project<'_>) -> Vec<(String, String)> {
     } else {
         path = file.text();
     }
-    let Some((path, absolute)) =
-        path.and_then(|path| Some((path, project.client_path(path, file)?)))
-    else {
-        return Vec::new();
-    };
+    let path = path?;
+    let absolute = project.client_path(path, file)?;
+    if !seen.insert(absolute.clone()) || file.log.budget.is_spent() {
+        return None;
+    }
     match project.read(&absolute) {
-        Ok(content) => {
-            let content = String::from_utf8_lossy(&content);
-            dotenv::parse(&path.into(), &content, &project.variables, file.log)
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound && !is_required => Vec::new(),
+        Ok(content) => Some((path, decode(&content))),
+        Err(error) if error.kind() == ErrorKind::NotFound && !is_required => None,
         Err(error) => {
             file.error(format!("cannot read {absolute}: {error}"));
-            Vec::new()
+            None
         }
     }
 }

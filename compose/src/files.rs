@@ -3,6 +3,7 @@
 use swarmlet_core::model::{Content, FileKind, FileReference, FileSpec};
 
 use crate::definitions::{Content as Source, Definition, Kind};
+use crate::encoding::{self, INVALID};
 use crate::item::Item;
 use crate::project::Project;
 use crate::service::Draft;
@@ -16,6 +17,7 @@ pub(crate) fn stored(
     kind: FileKind,
     project: &Project<'_>,
 ) -> Option<FileSpec> {
+    definition.item.spend(0, 0)?;
     let content = match definition.content.as_ref()? {
         Source::Inline(text) => text.as_bytes().to_vec(),
         Source::File(item) => {
@@ -27,15 +29,20 @@ pub(crate) fn stored(
         }
         Source::Environment(item) => {
             let name = item.text()?;
-            let Some(value) = project.variables.get(name) else {
+            let Some(value) = project.variables(item).get(name) else {
                 item.error(format!(
                     "variable {name} is not set: set it in the environment or in .env"
                 ));
                 return None;
             };
+            if value.contains(INVALID) {
+                item.error(encoding::refusal(&format!("variable {name}")));
+                return None;
+            }
             value.as_bytes().to_vec()
         }
     };
+    definition.item.spend(0, content.len())?;
     let file = FileSpec {
         name: definition.name.clone(),
         labels: definition.labels.clone(),

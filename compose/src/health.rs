@@ -43,8 +43,17 @@ fn test(field: &Item<'_>) -> Option<HealthTest> {
         .split_first()
         .map(|(kind, rest)| (kind.as_str(), rest))
     {
-        Some(("NONE", [])) => Some(HealthTest::Disabled),
+        None => None,
+        Some(("NONE", _)) => Some(HealthTest::Disabled),
         Some(("CMD-SHELL", [command])) => Some(HealthTest::Shell(command.clone())),
+        Some(("CMD-SHELL", words @ [first, ..])) => {
+            field.warn(format!(
+                "as in Docker, the shell runs only {first:?}, and the other words are its $0, $1 and so on: write \
+                 the command as one text, or use CMD"
+            ));
+            let shell = ["/bin/sh", "-c"].map(str::to_owned);
+            Some(HealthTest::Exec([&shell[..], words].concat()))
+        }
         Some(("CMD", command)) if !command.is_empty() => Some(HealthTest::Exec(command.to_vec())),
         _ => {
             field.error("invalid test: expected a command, [CMD, PROGRAM, ARGUMENT], [CMD-SHELL, COMMAND] or [NONE]");

@@ -5,8 +5,9 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use crate::message::{Log, Message, Position};
+use crate::spelling::{distance, is_misspelt};
 use crate::values;
-use crate::yaml::{Node, Value};
+use crate::yaml::{Entry, Node, Value};
 
 /// A value of the merged file. Its methods report values of the wrong kind and return what there is.
 #[derive(Debug, Clone)]
@@ -29,6 +30,29 @@ impl<'a> Item<'a> {
             log,
             node,
         }
+    }
+
+    pub(crate) fn of(entry: &'a Entry, path: String, log: &'a Log) -> Self {
+        Self {
+            at: &entry.at,
+            name: &entry.key,
+            path,
+            log,
+            node: &entry.value,
+        }
+    }
+
+    /// The same value, whose messages go to another log.
+    pub(crate) fn with_log(&self, log: &'a Log) -> Self {
+        Self {
+            log,
+            ..self.clone()
+        }
+    }
+
+    /// Pays for what the value copies. `None` if the budget is spent.
+    pub(crate) fn spend(&self, values: usize, bytes: usize) -> Option<()> {
+        self.log.spend(self.at, &self.path, values, bytes)
     }
 
     pub(crate) fn error(&self, text: impl Display) {
@@ -60,6 +84,9 @@ impl<'a> Item<'a> {
 
     /// Reports a key that does not exist. Keys that start with `x-` are for the user, and get at most a warning.
     pub(crate) fn unknown(&self, known: &[&str]) {
+        if self.log.is_full() {
+            return;
+        }
         if self.name.starts_with("x-") {
             let meant = known.iter().filter(|key| is_misspelt(self.name, key));
             if let Some(meant) = meant.min_by_key(|key| distance(self.name, key)) {
@@ -99,17 +126,7 @@ impl<'a> Item<'a> {
     /// The entries of a mapping.
     pub(crate) fn entries(&self) -> Vec<Self> {
         match &self.node.value {
-            Value::Map(entries) => {
-                let dot = if self.path.is_empty() { "" } else { "." };
-                let entries = entries.iter().map(|entry| Self {
-                    at: &entry.at,
-                    name: &entry.key,
-                    path: format!("{}{dot}{}", self.path, entry.key),
-                    log: self.log,
-                    node: &entry.value,
-                });
-                entries.collect()
-            }
+            Value::Map(entries) => entries.iter().map(|entry| self.child(entry)).collect(),
             Value::Null => Vec::new(),
             Value::List(_) | Value::Scalar { .. } => {
                 self.error("expected a mapping, as in KEY: VALUE");
@@ -119,12 +136,42 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn entry(&self, name: &str) -> Option<Self> {
-        let entries = if self.is_map() {
-            self.entries()
-        } else {
-            Vec::new()
-        };
-        entries.into_iter().find(|entry| entry.name == name)
+        let entry = self.node.entries().iter().find(|entry| entry.key == name)?;
+        Some(self.child(entry))
+    }
+
+    /// The value at a key with several parts, such as `deploy.mode`.
+    pub(crate) fn find(&self, key: &str) -> Option<Self> {
+        let mut names = key.split('.');
+        names.try_fold(self.clone(), |item, name| item.entry(name))
+    }
+
+    fn child(&self, entry: &'a Entry) -> Self {
+        let dot = if self.path.is_empty() { "" } else { "." };
+        Self::of(entry, format!("{}{dot}{}", self.path, entry.key), self.log)
+    }
+
+    /// Calls `visit` with each text in the value, at any depth.
+    pub(crate) fn visit_texts(&self, visit: &mut dyn FnMut(&str)) {
+        let mut nodes = vec![self.node];
+        while let Some(node) = nodes.pop() {
+            match &node.value {
+                Value::Null => {}
+                Value::Scalar { text, .. } => visit(text),
+                Value::List(items) => nodes.extend(items),
+                Value::Map(entries) => nodes.extend(entries.iter().map(|entry| &entry.value)),
+            }
+        }
+    }
+
+    /// Whether the key asks for nothing. A variable without a value leaves an empty text.
+    pub(crate) fn is_empty(&self) -> bool {
+        match &self.node.value {
+            Value::Null => true,
+            Value::Scalar { text, .. } => text.is_empty(),
+            Value::List(items) => items.is_empty(),
+            Value::Map(entries) => entries.is_empty(),
+        }
     }
 
     /// The entries of a list.
@@ -186,7 +233,18 @@ impl<'a> Item<'a> {
             };
             return self.texts().into_iter().map(split).collect();
         }
-        let pair = |entry: Self| (entry.name.to_owned(), entry.text().map(str::to_owned));
+        let pair = |entry: Self| {
+            let value = match &entry.node.value {
+                // For YAML these are booleans, which Compose writes in lower case.
+                Value::Scalar { text, plain: true }
+                    if matches!(text.as_str(), "True" | "TRUE" | "False" | "FALSE") =>
+                {
+                    Some(text.to_ascii_lowercase())
+                }
+                _ => entry.text().map(str::to_owned),
+            };
+            (entry.name.to_owned(), value)
+        };
         self.entries().into_iter().map(pair).collect()
     }
 
@@ -211,7 +269,7 @@ impl<'a> Item<'a> {
         self.parsed(values::switch)
     }
 
-    /// A plain number whose text Docker changes: it reads `1.10` as 1.1 and `010` as 8.
+    /// A plain number or date whose text Docker changes: it reads `1.10` as 1.1 and `010` as 8.
     pub(crate) fn is_changed_by_docker(&self) -> bool {
         let Value::Scalar { text, plain: true } = &self.node.value else {
             return false;
@@ -224,55 +282,31 @@ impl<'a> Item<'a> {
             .parse::<f64>()
             .ok()
             .filter(|_| is_number && text.contains(['.', 'e', 'E', '+']));
+        let is_of =
+            |radix, digits: &str| !digits.is_empty() && digits.chars().all(|c| c.is_digit(radix));
+        let has_base = [("0x", 16), ("0o", 8), ("0b", 2)]
+            .iter()
+            .any(|(prefix, radix)| {
+                text.strip_prefix(prefix)
+                    .is_some_and(|digits| is_of(*radix, digits))
+            });
+        let is_grouped =
+            is_number && text.contains('_') && text.replace('_', "").parse::<f64>().is_ok();
+        let day: Vec<&str> = text
+            .split(['T', ' '])
+            .next()
+            .unwrap_or_default()
+            .split('-')
+            .collect();
+        let is_date = day.len() == 3
+            && day[0].len() == 4
+            && day.iter().all(|part| is_of(10, part))
+            && day[1].len() <= 2
+            && day[2].len() <= 2;
         is_octal
-            || text.starts_with("0x")
+            || has_base
+            || is_grouped
+            || is_date
             || shown.is_some_and(|number| number.to_string() != *text)
-    }
-}
-
-/// Whether a key with `x-` is probably meant as a known one. Two letters make another word of a short key: `x-dns` is
-/// not `x-tls`.
-fn is_misspelt(name: &str, known: &str) -> bool {
-    let name = name.to_ascii_lowercase().replace('_', "-");
-    let letters = |text: &str| {
-        let mut letters = text.as_bytes().to_vec();
-        letters.sort_unstable();
-        letters
-    };
-    let may_differ_twice = known.len() > 8 || letters(&name) == letters(known);
-    known.starts_with("x-") && distance(&name, known) <= 1 + usize::from(may_differ_twice)
-}
-
-/// The number of letters to insert, remove or replace that turn one text into the other.
-fn distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in one.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in other.bytes().enumerate() {
-            let replaced = diagonal + usize::from(a != b);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[other.len()]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::distance;
-
-    #[test]
-    fn distances_of_texts() {
-        for (one, other, expected) in [
-            ("", "ab", 2),
-            ("image", "image", 0),
-            ("enviroment", "environment", 1),
-            ("prots", "ports", 2),
-            ("comand", "commands", 2),
-        ] {
-            assert_eq!(distance(one, other), expected, "{one} {other}");
-            assert_eq!(distance(other, one), expected, "{other} {one}");
-        }
     }
 }

@@ -15,30 +15,37 @@
 //! # Ok::<(), swarmlet_compose::Errors>(())
 //! ```
 //!
-//! Where Compose and `docker stack deploy` differ, Compose counts. This crate reads no file, variable or clock by
-//! itself, and it does not know the cluster.
+//! Where Compose and `docker stack deploy` differ, Compose counts. This crate reads no file, variable or clock other
+//! than those that it is given. Of the cluster it knows only what [`stack_in`] gets, for the names of volumes.
 //!
-//! `sources` finds the files, `yaml` reads each file into a tree with positions, `variables` replaces the variables, and `merge` merges the files.
-//! Then `service` translates each key of a service, with a module for each larger section. `settings` reads the keys
-//! of the table of settings.
+//! `sources` finds the files, and `yaml` reads each file into a tree with positions. `documents` makes one tree of them,
+//! with `variables` and `merge`. Then `service` translates each key of a service, with a module for each larger section.
+//! `settings` reads the keys of the table of settings. `limits` bounds the time and the memory of all this.
 //!
 //! Each key is translated, or reported with its position: as an error, or as a warning if the key can be ignored.
-//! `tests/corpus` contains a file for each case, with the expected result.
+//! `tests/corpus` contains a file for each case, with the expected result. `tests/answers` has the answers of Compose
+//! for env files, variables and merges.
 
+mod addresses;
 mod backup;
+mod blame;
 mod definitions;
 mod deploy;
+mod documents;
 mod dotenv;
+mod encoding;
 mod environment;
 mod extensions;
 mod files;
 mod gpus;
 mod health;
 mod item;
+mod limits;
 mod merge;
 mod message;
 mod mounts;
 mod networks;
+mod notes;
 mod options;
 mod order;
 mod paths;
@@ -47,13 +54,16 @@ mod project;
 mod service;
 mod settings;
 mod sources;
+mod spelling;
 mod values;
 mod variables;
+mod volume_names;
 mod yaml;
 
 pub use message::{Errors, Message, Position};
 pub use paths::Found;
-pub use project::{Service, Stack, name, stack};
+pub use project::{Service, Stack, check, name, stack, stack_in};
 pub use sources::{ReadFile, Source};
 pub use swarmlet_core::model::{NAMESPACE_LABEL, is_of};
 pub use values::{duration, nano_cpus, permissions, proxy_protocol, setting, size, words};
+pub use volume_names::Deployed;

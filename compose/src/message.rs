@@ -1,9 +1,17 @@
 //! Errors and warnings, each with its place in a file.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+
+use crate::limits::Budget;
+
+/// More errors than these help no reader, and a generated file may have one in each line.
+const MAX_ERRORS: usize = 100;
+
+/// A longer message quotes a long value, whose middle is left out.
+const MAX_TEXT_BYTES: usize = 1000;
 
 /// A place in a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,58 +81,119 @@ impl std::error::Error for Errors {}
 /// Collects messages while files are read, so that the user sees all of them at once.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
-    errors: RefCell<Vec<Message>>,
-    warnings: RefCell<Vec<Message>>,
-    notes: RefCell<Vec<Message>>,
+    pub(crate) budget: Budget,
+    errors: RefCell<List>,
+    warnings: RefCell<List>,
+    notes: RefCell<List>,
     /// Keys without effect, by the reason.
-    ignored: RefCell<BTreeMap<&'static str, Vec<(Position, String)>>>,
+    ignored: RefCell<BTreeMap<&'static str, Ignored>>,
+    /// The variables without a value. The text of each message is a name.
+    unset: RefCell<Vec<Message>>,
+}
+
+#[derive(Debug, Default)]
+struct List {
+    messages: Vec<Message>,
+    known: BTreeSet<(Position, String)>,
+}
+
+#[derive(Debug, Default)]
+struct Ignored {
+    keys: Vec<(Position, String)>,
+    known: BTreeSet<String>,
 }
 
 impl Log {
     pub(crate) fn error(&self, at: &Position, key: &str, text: impl Into<String>) {
-        add(&self.errors, at, key, text.into());
+        if !self.is_full() {
+            self.errors.borrow_mut().add(at, key, text.into());
+        }
     }
 
     pub(crate) fn warn(&self, at: &Position, key: &str, text: impl Into<String>) {
-        add(&self.warnings, at, key, text.into());
+        self.warnings.borrow_mut().add(at, key, text.into());
     }
 
     pub(crate) fn note(&self, at: &Position, key: &str, text: impl Into<String>) {
-        add(&self.notes, at, key, text.into());
+        self.notes.borrow_mut().add(at, key, text.into());
+    }
+
+    /// Warns about a variable without a value. An error about the same value names it too.
+    pub(crate) fn unset(&self, at: &Position, key: &str, name: &str) {
+        let advice = format!(
+            "variable {name} is not set, so it is empty: set it in the environment or in .env, or write \
+             ${{{name}:-DEFAULT}}"
+        );
+        self.warn(at, key, advice);
+        self.unset.borrow_mut().push(Message {
+            at: at.clone(),
+            key: key.to_owned(),
+            text: name.to_owned(),
+        });
+    }
+
+    /// Pays for values and their text. `None` if the budget is spent; only the first such call reports it.
+    pub(crate) fn spend(
+        &self,
+        at: &Position,
+        key: &str,
+        values: usize,
+        bytes: usize,
+    ) -> Option<()> {
+        if self.budget.is_spent() {
+            return None;
+        }
+        let spent = self.budget.spend(values, bytes);
+        spent.map_err(|error| self.error(at, key, error)).ok()
+    }
+
+    /// Whether further errors are dropped.
+    pub(crate) fn is_full(&self) -> bool {
+        self.errors.borrow().messages.len() >= MAX_ERRORS
     }
 
     /// What was noted so far.
     pub(crate) fn take_notes(&self) -> Vec<Message> {
-        self.notes.take()
+        self.notes.take().messages
     }
 
     /// Keys that are ignored for the same reason share one warning.
     pub(crate) fn ignore(&self, at: &Position, key: &str, reason: &'static str) {
         let mut ignored = self.ignored.borrow_mut();
-        let keys = ignored.entry(reason).or_default();
-        if !keys.iter().any(|(_, known)| known == key) {
-            keys.push((at.clone(), key.to_owned()));
+        let ignored = ignored.entry(reason).or_default();
+        if ignored.known.insert(key.to_owned()) {
+            ignored.keys.push((at.clone(), key.to_owned()));
         }
     }
 
-    /// Whether there is an error about a key or a part of it.
+    /// Whether there may be an error about a key or a part of it.
     pub(crate) fn has_error_in(&self, key: &str) -> bool {
         let errors = self.errors.borrow();
-        let mut rests = errors
-            .iter()
-            .filter_map(|error| error.key.strip_prefix(key));
-        rests.any(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        let mut keys = errors.messages.iter().map(|error| &error.key);
+        self.is_full() || self.budget.is_spent() || keys.any(|other| is_within(other, key))
     }
 
     /// The warnings, or all errors.
     pub(crate) fn finish(self) -> Result<Vec<Message>, Errors> {
-        let mut errors = self.errors.into_inner();
+        let is_full = self.is_full();
+        let mut errors = self.errors.into_inner().messages;
+        errors.sort();
+        let unset = self.unset.into_inner();
+        for error in &mut errors {
+            name_unset(error, &unset);
+        }
+        if let Some(last) = errors.last().filter(|_| is_full) {
+            errors.push(Message {
+                at: Position::whole_file(Arc::clone(&last.at.file)),
+                key: String::new(),
+                text: format!("only the first {MAX_ERRORS} errors are shown"),
+            });
+        }
         if !errors.is_empty() {
-            errors.sort();
             return Err(Errors(errors));
         }
-        let mut warnings = self.warnings.into_inner();
-        for (reason, keys) in self.ignored.into_inner() {
+        let mut warnings = self.warnings.into_inner().messages;
+        for (reason, Ignored { keys, .. }) in self.ignored.into_inner() {
             let names: Vec<&str> = keys.iter().map(|(_, key)| key.as_str()).collect();
             warnings.extend(keys.first().map(|(at, _)| Message {
                 at: at.clone(),
@@ -137,17 +206,55 @@ impl Log {
     }
 }
 
-/// An anchor is read once for each alias, but a mistake in it is one mistake.
-fn add(list: &RefCell<Vec<Message>>, at: &Position, key: &str, text: String) {
-    let mut list = list.borrow_mut();
-    if !list
-        .iter()
-        .any(|known| known.at == *at && known.text == text)
-    {
-        list.push(Message {
-            at: at.clone(),
-            key: key.to_owned(),
-            text,
-        });
+impl List {
+    /// An anchor is read once for each alias, but a mistake in it is one mistake.
+    fn add(&mut self, at: &Position, key: &str, mut text: String) {
+        if text.len() > MAX_TEXT_BYTES {
+            let start = text.floor_char_boundary(MAX_TEXT_BYTES / 4);
+            let end = text.floor_char_boundary(text.len() - MAX_TEXT_BYTES / 4);
+            text = format!("{}…{}", &text[..start], &text[end..]);
+        }
+        if self.known.insert((at.clone(), text.clone())) {
+            self.messages.push(Message {
+                at: at.clone(),
+                key: key.to_owned(),
+                text,
+            });
+        }
+    }
+}
+
+fn is_within(key: &str, outer: &str) -> bool {
+    let rest = key.strip_prefix(outer);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+}
+
+/// Adds the likely cause to an error: warnings are not shown with errors.
+fn name_unset(error: &mut Message, unset: &[Message]) {
+    // Merges and `extends` change keys, but a value stays behind its key on the same line.
+    let last = |key: &str| key.rsplit('.').next().map(str::to_owned);
+    let is_cause = |one: &&Message| {
+        let is_same_line = one.at.line == error.at.line && one.at.column >= error.at.column;
+        let is_part = error.key.matches('.').count() > 1 && is_within(&one.key, &error.key);
+        one.at.file == error.at.file
+            && (one.at == error.at
+                || is_part
+                || (is_same_line && last(&one.key) == last(&error.key)))
+    };
+    let causes = unset.iter().filter(is_cause);
+    let names: BTreeSet<&str> = causes.map(|one| one.text.as_str()).collect();
+    let names: Vec<&str> = names.into_iter().collect();
+    match names[..] {
+        [] => {}
+        [name] => {
+            error.text +=
+                &format!(" (variable {name} is not set: set it in the environment or in .env)")
+        }
+        _ => {
+            error.text += &format!(
+                " (variables {} are not set: set them in the environment or in .env)",
+                names.join(", ")
+            )
+        }
     }
 }

@@ -19,7 +19,7 @@ const KEYS: [&str; 8] = [
 
 /// Attaches the service to its networks, unless `network_mode` has done so.
 pub(crate) fn attach(service: &Item<'_>, draft: &mut Draft<'_>) {
-    let field = service.entry("networks").filter(|field| !field.is_null());
+    let field = service.entry("networks").filter(|field| !field.is_empty());
     if let Some(network) = draft.spec.task.engine_network() {
         if let Some(field) = field {
             field.error(format!(
@@ -66,11 +66,12 @@ pub(crate) fn attach(service: &Item<'_>, draft: &mut Draft<'_>) {
         for option in options {
             match option.name {
                 "aliases" => aliases.extend(option.texts()),
-                "ipv4_address" => option.error("fixed addresses are not supported: use names"),
+                // `addresses` checks them once the whole stack is known.
+                "ipv4_address" | "ipv6_address" => {}
                 "priority" | "gw_priority" => {
                     option.ignore("the priority of networks has no effect")
                 }
-                "ipv6_address" | "link_local_ips" | "mac_address" | "driver_opts" => {
+                "link_local_ips" | "mac_address" | "driver_opts" => {
                     option.error("the option is not supported: remove the key");
                 }
                 _ => option.unknown(&KEYS),

@@ -1,5 +1,6 @@
 //! Options that the container engine gets unchanged.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use swarmlet_core::model::{Attachment, Device, ExtraHost, Ulimit, seccomp_file};
@@ -16,13 +17,19 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) -> bool {
     match field.name {
         "cap_add" => engine.cap_add = field.texts(),
         "cap_drop" => engine.cap_drop = field.texts(),
-        "devices" => engine.devices = field.items().iter().filter_map(device).collect(),
+        "devices" => engine.devices = devices(field),
         "dns" => {
-            let servers = field.one_or_more().into_iter();
+            let servers = field
+                .one_or_more()
+                .into_iter()
+                .filter(|item| !item.is_empty());
             engine.dns.nameservers = servers.filter_map(|item| item.parsed(address)).collect();
         }
         "dns_opt" => engine.dns.options = field.texts(),
-        "dns_search" => engine.dns.search = field.texts(),
+        "dns_search" => {
+            engine.dns.search = field.texts();
+            engine.dns.search.retain(|domain| !domain.is_empty());
+        }
         "extra_hosts" => engine.hosts = extra_hosts(field),
         "gpus" => gpus::read(field, draft),
         "group_add" => engine.groups = field.texts(),
@@ -56,6 +63,18 @@ fn network_mode(field: &Item<'_>, draft: &mut Draft<'_>) {
             "unsupported network mode {mode:?}: expected host, none or bridge; name networks under networks:"
         )),
     }
+}
+
+/// Of two devices with one path in the container, the later one counts.
+fn devices(field: &Item<'_>) -> Vec<Device> {
+    let mut devices: Vec<Device> = field.items().iter().filter_map(device).collect();
+    let last: BTreeMap<String, Device> = devices
+        .iter()
+        .map(|one| (one.target.clone(), one.clone()))
+        .collect();
+    // A CDI device has no path.
+    devices.retain(|one| one.target.is_empty() || last.get(&one.target) == Some(one));
+    devices
 }
 
 /// `HOST:CONTAINER:PERMISSIONS`, or a mapping with the same parts.

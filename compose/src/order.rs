@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarmlet_core::model::{Condition, Dependency, RestartCondition};
 
 use crate::item::Item;
+use crate::mounts;
 use crate::project::{Project, Service};
 use crate::service::Draft;
+use crate::spelling::advice;
 
 pub(crate) fn depends_on(field: &Item<'_>, draft: &mut Draft<'_>) {
     let others: Vec<(&str, Item<'_>)> = if field.is_list() {
@@ -37,19 +39,43 @@ pub(crate) fn depends_on(field: &Item<'_>, draft: &mut Draft<'_>) {
                 _ => option.unknown(&["condition", "required", "restart"]),
             }
         }
-        match draft.project.services.get(other) {
-            Some(true) => {
-                let service = draft.project.full_name(other);
-                draft.spec.depends_on.push(Dependency { service, condition });
-                draft
-                    .first_dependency
-                    .get_or_insert_with(|| (item.at.clone(), item.path.clone()));
-            }
-            _ if !is_required => {}
-            Some(false) => item.error(format!(
-                "service {other} belongs to a profile that is not active: activate it, or write required: false"
-            )),
-            None => item.error(format!("service {other} is not defined: add it, or remove the dependency")),
+        if is_required || draft.project.services.get(other) == Some(&true) {
+            add(other, condition, &item, draft);
+        }
+    }
+}
+
+/// As in Compose, a service starts after those of its `volumes_from`, whose images fill the new volumes.
+pub(crate) fn after_lenders(service: &Item<'_>, draft: &mut Draft<'_>) {
+    for lender in mounts::lenders(service) {
+        lender.item.ignore(
+            "volumes_from shares only the volumes in the file, not those that an image declares",
+        );
+        let name = draft.project.service_name(lender.service);
+        if !draft.spec.depends_on.iter().any(|one| one.service == name) {
+            add(lender.service, Condition::Started, &lender.item, draft);
+        }
+    }
+}
+
+fn add(other: &str, condition: Condition, item: &Item<'_>, draft: &mut Draft<'_>) {
+    let services = &draft.project.services;
+    match services.get(other) {
+        Some(true) => {
+            let service = draft.project.service_name(other);
+            draft.spec.depends_on.push(Dependency { service, condition });
+            draft
+                .first_dependency
+                .get_or_insert_with(|| (item.at.clone(), item.path.clone()));
+        }
+        Some(false) => item.error(format!(
+            "service {other} belongs to a profile that is not active: activate it, or write required: false"
+        )),
+        None if item.log.is_full() => {}
+        None => {
+            let known = services.keys().map(String::as_str).filter(|name| *name != draft.name);
+            let advice = advice(other, known, "add it, or remove the dependency");
+            item.error(format!("service {other} is not defined: {advice}"));
         }
     }
 }
@@ -102,7 +128,7 @@ pub(crate) fn check_cycles(services: &[Service], project: &Project<'_>) {
         .collect();
     for service in services {
         let start = service.spec.name.as_str();
-        if let Some(path) = path_back(start, start, &waits, &mut Vec::new()) {
+        if let Some(path) = path_back(start, start, &waits, &mut BTreeSet::new()) {
             // One of the services reports the cycle for all.
             if path.iter().min() == Some(&start) {
                 let short = |name: &str| {
@@ -129,18 +155,19 @@ pub(crate) fn check_cycles(services: &[Service], project: &Project<'_>) {
 
 /// Puts each service after those that it depends on. Otherwise the order stays that of the file.
 pub(crate) fn sort(services: Vec<Service>) -> Vec<Service> {
+    let mut names: BTreeSet<String> = services.iter().map(|one| one.spec.name.clone()).collect();
     let mut waiting = services;
     let mut sorted = Vec::with_capacity(waiting.len());
     while !waiting.is_empty() {
-        let is_waiting = |name: &str| waiting.iter().any(|one| one.spec.name == name);
         let is_next = |one: &Service| {
             !one.spec
                 .depends_on
                 .iter()
-                .any(|other| is_waiting(&other.service))
+                .any(|other| names.contains(&other.service))
         };
         // Services that wait for each other are an error, which is reported elsewhere.
         let next = waiting.iter().position(is_next).unwrap_or_default();
+        names.remove(&waiting[next].spec.name);
         sorted.push(waiting.remove(next));
     }
     sorted
@@ -151,12 +178,11 @@ fn path_back<'a>(
     from: &'a str,
     goal: &str,
     waits: &BTreeMap<&'a str, Vec<&'a str>>,
-    seen: &mut Vec<&'a str>,
+    seen: &mut BTreeSet<&'a str>,
 ) -> Option<Vec<&'a str>> {
-    if seen.contains(&from) {
+    if !seen.insert(from) {
         return None;
     }
-    seen.push(from);
     for &next in waits.get(from).into_iter().flatten() {
         if next == goal {
             return Some(vec![from]);

@@ -6,6 +6,7 @@
 //! | a directory that containers only read | a read-only temporary file system with a config for each file |
 //! | a directory to which a container may write | a volume for its data, also with a config for each file |
 //! | nothing, or an empty directory, to which a container may write | a volume |
+//! | nothing, and containers only read | an empty, read-only temporary file system |
 //!
 //! A volume ties the tasks to one node. A temporary file system would lose what a program writes next to its
 //! configuration, and a program that finds its database missing creates an empty one without a word.
@@ -22,12 +23,19 @@ use crate::item::Item;
 use crate::message::Message;
 use crate::project::Project;
 use crate::service::Draft;
+use crate::volume_names::Owner;
 
 /// All files that travel with a stack may have this size together: managers keep them in memory.
 const MAX_BYTES: usize = 1000 << 10;
 
 /// The maximum number of files in a directory: each one is a mount in the container.
 const MAX_FILES: usize = 200;
+
+/// The maximum number of files, directories and links below one path. Links can lead to one directory on countless ways.
+const MAX_VISITS: usize = 1_000;
+
+/// The same for all mounts of a stack together.
+const MAX_ALL_VISITS: usize = 20_000;
 
 /// The maximum length of a name in the cluster.
 const MAX_NAME: usize = 64;
@@ -66,12 +74,8 @@ pub(crate) struct Shipped {
     /// See [`Stack::filled`](crate::Stack::filled).
     pub(crate) filled: BTreeMap<String, Message>,
     names: BTreeMap<String, String>,
-}
-
-impl Shipped {
-    fn bytes(&self) -> usize {
-        self.files.values().map(|file| file.content.0.len()).sum()
-    }
+    bytes: usize,
+    visits: usize,
 }
 
 /// Gives a container what is at a path of the user's machine. `taken` are the paths in the container that have mounts.
@@ -86,29 +90,41 @@ pub(crate) fn mount(
     let project = draft.project;
     let is_written = project.written.contains(path);
     let mut files = Vec::new();
+    let limit = MAX_ALL_VISITS.min(project.shipped.borrow().visits + MAX_VISITS);
     let search = Search {
         project,
         item,
         taken,
+        limit,
     };
     let found = search.collect(path, target.trim_end_matches('/'), &mut files);
     let is_directory = match found {
         Ok(is_directory) => is_directory,
         Err(error) if error.kind() == io::ErrorKind::NotFound && is_written => true,
+        // A directory in place of a file would only break the program, whose old tasks still work.
+        Err(error)
+            if error.kind() == io::ErrorKind::NotFound
+                && !(has_extension(path) && has_extension(&target)) =>
+        {
+            item.warn(format!(
+                "{path} does not exist, so the container gets an empty directory: create it, or correct the path"
+            ));
+            return draft.container.mounts.push(temporary(target));
+        }
         Err(error) => return item.error(refusal(path, &error)),
     };
+    let source =
+        (is_directory && is_written).then(|| volume_name(&Owner::Path(path.to_owned()), project));
     let s = if files.len() == 1 { "" } else { "s" };
-    item.note(match is_written && files.is_empty() {
-        true => format!(
-            "{path} has no files: volume {} keeps the data",
-            name(path, project)
-        ),
-        false => format!("{path} travels with the stack ({} file{s})", files.len()),
+    item.note(match &source {
+        Some(source) if files.is_empty() => {
+            format!("{path} has no files: volume {source} keeps the data")
+        }
+        _ => format!("{path} travels with the stack ({} file{s})", files.len()),
     });
-    if is_directory && is_written {
+    if let Some(source) = source {
         let below = format!("{}/", target.trim_end_matches('/'));
         let has_mounts = !files.is_empty() || taken.iter().any(|other| other.starts_with(&below));
-        let source = name(path, project);
         if !files.is_empty() && !read_only {
             fill(path, &source, item, project);
         }
@@ -121,6 +137,13 @@ pub(crate) fn mount(
         draft.container.mounts.push(temporary(target));
     }
     draft.container.configs.extend(files);
+}
+
+/// Whether a path looks like that of a file. `conf.d` and `.ssh` do not.
+fn has_extension(path: &str) -> bool {
+    Path::new(path)
+        .extension()
+        .is_some_and(|extension| extension != "d")
 }
 
 /// Remembers a volume that gets files, and tells the user once.
@@ -150,6 +173,10 @@ fn refusal(path: &str, error: &io::Error) -> String {
              image, or copy it to the hosts and write its absolute path there",
             MAX_BYTES >> 10
         ),
+        io::ErrorKind::QuotaExceeded => format!(
+            "{path} has too many entries to travel with the stack (at most {MAX_VISITS} files, directories and links, \
+             and {MAX_ALL_VISITS} in all mounts): build it into the image, or mount a smaller directory"
+        ),
         _ => format!("cannot read {path}: {error}"),
     }
 }
@@ -159,6 +186,8 @@ struct Search<'a> {
     project: &'a Project<'a>,
     item: &'a Item<'a>,
     taken: &'a BTreeSet<String>,
+    /// The number of visits in [`Shipped`] at which the search ends.
+    limit: usize,
 }
 
 impl Search<'_> {
@@ -170,6 +199,10 @@ impl Search<'_> {
         target: &str,
         files: &mut Vec<FileReference>,
     ) -> io::Result<bool> {
+        if self.project.shipped.borrow().visits >= self.limit {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        self.project.shipped.borrow_mut().visits += 1;
         let mut entries = match self.project.find(Path::new(path))? {
             Found::Directory(entries) => entries,
             Found::File {
@@ -178,6 +211,12 @@ impl Search<'_> {
             } => {
                 let name = name(path, self.project);
                 let mut shipped = self.project.shipped.borrow_mut();
+                let is_new = !shipped.files.contains_key(path);
+                let bytes = shipped.bytes + if is_new { content.len() } else { 0 };
+                if bytes > MAX_BYTES || files.len() == MAX_FILES {
+                    return Err(io::ErrorKind::FileTooLarge.into());
+                }
+                shipped.bytes = bytes;
                 let file = FileSpec {
                     name: name.clone(),
                     labels: self.project.labels(),
@@ -185,9 +224,6 @@ impl Search<'_> {
                     is_template: false,
                 };
                 shipped.files.insert(path.to_owned(), file);
-                if shipped.bytes() > MAX_BYTES || files.len() == MAX_FILES {
-                    return Err(io::ErrorKind::FileTooLarge.into());
-                }
                 files.push(FileReference {
                     target: target.to_owned(),
                     mode: if is_executable { 0o555 } else { 0o444 },
@@ -254,15 +290,26 @@ fn temporary(target: String) -> Mount {
     }
 }
 
-/// The name of a path in the cluster: `shop_conf-nginx.conf` for `./conf/nginx.conf`, and `shop_parent-data` for
-/// `../data`.
+/// The name of a file's config: `shop_conf-nginx.conf` for `./conf/nginx.conf`.
 fn name(path: &str, project: &Project<'_>) -> String {
     unique_name(&project.relative(path), path, project)
 }
 
-/// A name for a text with any characters. Nothing that the file defines has this name, and nothing else than `owner`.
-pub(crate) fn unique_name(text: &str, owner: &str, project: &Project<'_>) -> String {
-    let mut shipped = project.shipped.borrow_mut();
+/// The name of a volume that has none in the file, as `volume_names` has chosen it.
+pub(crate) fn volume_name(owner: &Owner, project: &Project<'_>) -> String {
+    let text = owner.text(project);
+    // Configs have always avoided the names of volumes. With other names, their tasks would be replaced.
+    let id = match owner {
+        Owner::Path(path) => path.clone(),
+        Owner::Target(service, target) => format!("{service}:{target}"),
+    };
+    unique_name(&text, &id, project);
+    let chosen = project.volumes.get(owner).cloned();
+    chosen.unwrap_or_else(|| plain_name(&text, project))
+}
+
+/// A name in the cluster for a text with any characters: `shop_parent-data` for `parent/data`.
+pub(crate) fn plain_name(text: &str, project: &Project<'_>) -> String {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_');
     let text: String = text
         .chars()
@@ -272,8 +319,14 @@ pub(crate) fn unique_name(text: &str, owner: &str, project: &Project<'_>) -> Str
     let room = MAX_NAME.saturating_sub(project.name.len() + 5).max(1);
     let start = text.len().saturating_sub(room);
     let text = text[start..].trim_matches(|c: char| !c.is_ascii_alphanumeric());
-    let text = if text.is_empty() { "files" } else { text };
-    let first = project.full_name(text);
+    project.full_name(if text.is_empty() { "files" } else { text })
+}
+
+/// The plain name, with a number if a definition or another owner has it. It changes with the rest of the file, so it
+/// suits only configs.
+fn unique_name(text: &str, owner: &str, project: &Project<'_>) -> String {
+    let mut shipped = project.shipped.borrow_mut();
+    let first = plain_name(text, project);
     let numbered = (2..).map(|number| format!("{first}-{number}"));
     let is_free = |name: &String| {
         let other = shipped.names.get(name);

@@ -1,12 +1,14 @@
 //! Published ports: `8080:80`, `127.0.0.1:5432:5432`, `53:53/udp`, ranges, and the long form.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use swarmlet_core::model::{EngineNetwork, PortMode, PortSpec, PortTls, Protocol, ServiceSpec};
 
 use crate::definitions::Kind;
 use crate::item::Item;
-use crate::project::Project;
+use crate::limits::MAX_ENTRIES;
+use crate::project::{Project, Service};
 use crate::service::Draft;
 use crate::values::proxy_protocol;
 
@@ -28,21 +30,55 @@ pub(crate) const KEYS: [&str; 10] = [
 
 pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
     let mut ports: Vec<PortSpec> = Vec::new();
+    let mut indexes = BTreeMap::new();
     for item in field.items() {
         let found = if item.is_map() {
             long(&item, draft.project)
         } else {
             item.parsed(short)
         };
-        for port in found.unwrap_or_default() {
+        let found = found.unwrap_or_default();
+        if item.spend(found.len(), 0).is_none() {
+            return;
+        }
+        for port in found {
             // A later file may give the same port again, for example with another mode.
-            match ports.iter_mut().find(|known| is_same(known, &port)) {
+            let key = (port.address, port.target, port.published, port.protocol);
+            let index = *indexes.entry(key).or_insert(ports.len());
+            match ports.get_mut(index) {
                 Some(known) => *known = port,
                 None => ports.push(port),
             }
         }
+        if ports.len() > MAX_ENTRIES {
+            return item.error(format!(
+                "the service has more than {MAX_ENTRIES} ports: use network_mode: host"
+            ));
+        }
     }
     draft.spec.ports.extend(ports);
+}
+
+/// Reports a port that two services publish. `items` are the services in the file, in the same order.
+pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
+    let mut published: BTreeMap<u16, Vec<(&str, &PortSpec)>> = BTreeMap::new();
+    for (item, service) in items.iter().zip(services) {
+        for port in service.spec.ports.iter().filter(|port| port.published != 0) {
+            let others = published.entry(port.published).or_default();
+            let mut rivals = others.iter().filter(|(name, _)| *name != item.name);
+            let Some((other, _)) = rivals.find(|(_, other)| port.excludes(other)) else {
+                others.push((item.name, port));
+                continue;
+            };
+            let field = item.entry("ports");
+            field.as_ref().unwrap_or(item).error(format!(
+                "port {} is already published by service {other}: choose another port",
+                port.published
+            ));
+            // One error is enough for a range.
+            break;
+        }
+    }
 }
 
 /// Removes ports that cannot be mapped, because the container uses the host's network or none. In the host's network,
@@ -65,11 +101,6 @@ pub(crate) fn without_mapping(service: &Item<'_>, spec: &mut ServiceSpec) {
     {
         field.ignore("ports are only mapped to others in a network of the cluster");
     }
-}
-
-fn is_same(one: &PortSpec, other: &PortSpec) -> bool {
-    let key = |port: &PortSpec| (port.address, port.target, port.published, port.protocol);
-    key(one) == key(other)
 }
 
 fn short(text: &str) -> Result<Vec<PortSpec>, String> {

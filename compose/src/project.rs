@@ -3,23 +3,26 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::rc::Rc;
 
 use swarmlet_core::model::{FileKind, FileSpec, NAMESPACE_LABEL, NetworkSpec, ServiceSpec};
 
 use crate::definitions::{Definitions, Kind};
+use crate::documents::{self, Scope, Scopes};
 use crate::files::stored;
 use crate::item::Item;
-use crate::merge::{merge, remove_reset};
+use crate::limits::MAX_SERVICES;
 use crate::message::{Errors, Log, Message, Position};
 use crate::paths::{Found, Shipped, clean};
-use crate::sources::{Files, ReadFile, Source, content, files};
-use crate::variables::Variables;
+use crate::sources::{Files, ReadFile, Reader, Source, content};
+use crate::variables::{Variables, replaced};
+use crate::volume_names::{self, Deployed, Owner};
 use crate::yaml::{Node, parse};
-use crate::{mounts, order, service};
+use crate::{addresses, mounts, notes, order, ports, service};
 
-const KEYS: [&str; 7] = [
-    "name", "version", "services", "networks", "volumes", "secrets", "configs",
+const KEYS: [&str; 8] = [
+    "include", "name", "version", "services", "networks", "volumes", "secrets", "configs",
 ];
 
 /// An application as the cluster stores it.
@@ -37,7 +40,7 @@ pub struct Stack {
     pub services: Vec<Service>,
     /// What the user should know, although the stack can be deployed.
     pub warnings: Vec<Message>,
-    /// What becomes of paths on the user's machine.
+    /// What becomes of paths, and what may work differently than under Compose.
     pub notes: Vec<Message>,
     /// Volumes in which files of the user's machine are mounted. Each has the error for the case that the volume had no
     /// such files before: they would hide data of the same name.
@@ -59,23 +62,35 @@ pub struct Service {
 pub(crate) struct Project<'a> {
     /// The stack's name.
     pub(crate) name: String,
-    /// The directory to which paths are relative.
-    directory: PathBuf,
-    pub(crate) variables: Variables,
+    scopes: Scopes,
     pub(crate) definitions: Definitions<'a>,
     /// The names of all services in the file, and whether their profiles are active.
     pub(crate) services: BTreeMap<String, bool>,
+    /// All services by their names in the file.
+    pub(crate) items: BTreeMap<&'a str, Item<'a>>,
     pub(crate) log: &'a Log,
     pub(crate) shipped: RefCell<Shipped>,
     /// The absolute paths on the user's machine to which a service may write.
     pub(crate) written: BTreeSet<String>,
+    /// The names of the volumes that have none in the file.
+    pub(crate) volumes: BTreeMap<Owner, String>,
     read: &'a ReadFile<'a>,
 }
 
 impl Project<'_> {
-    /// The name of a service in the cluster.
-    pub(crate) fn full_name(&self, service: &str) -> String {
-        format!("{}_{service}", self.name)
+    /// The name of a part of the stack in the cluster.
+    pub(crate) fn full_name(&self, key: &str) -> String {
+        format!("{}_{key}", self.name)
+    }
+
+    /// The name of a service in the cluster, where a dot separates it from the slot. Containers use the name in the file.
+    pub(crate) fn service_name(&self, service: &str) -> String {
+        self.full_name(service).replace('.', "-")
+    }
+
+    /// The variables of the file that a value is from.
+    pub(crate) fn variables(&self, item: &Item<'_>) -> &Variables {
+        &self.scopes.of(item.at).variables
     }
 
     /// The labels of everything that the stack creates.
@@ -96,7 +111,7 @@ impl Project<'_> {
     pub(crate) fn relative(&self, path: &str) -> String {
         let path = Path::new(path);
         let mut text = String::new();
-        for ancestor in self.directory.ancestors() {
+        for ancestor in self.scopes.main.directory.ancestors() {
             if let Ok(rest) = path.strip_prefix(ancestor) {
                 return text + &rest.to_string_lossy();
             }
@@ -109,7 +124,7 @@ impl Project<'_> {
     pub(crate) fn client_path(&self, path: &str, item: &Item<'_>) -> Option<String> {
         let path = match path.strip_prefix('~') {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => {
-                let Some(home) = self.variables.get("HOME") else {
+                let Some(home) = self.variables(item).get("HOME") else {
                     item.error(
                         "~ needs the variable HOME, which is not set: write an absolute path",
                     );
@@ -119,85 +134,138 @@ impl Project<'_> {
             }
             _ => path.to_owned(),
         };
-        Some(clean(&self.directory.join(path)).display().to_string())
+        let directory = &self.scopes.of(item.at).directory;
+        Some(clean(&directory.join(path)).display().to_string())
     }
 }
 
-/// Translates Compose files into a stack.
+/// Translates Compose files into a stack for a cluster that does not have it yet.
 ///
 /// `read` is called for the Compose files, `.env`, the files of `env_file`, and those of secrets and configs.
 ///
 /// # Errors
 /// All mistakes in the files, each with its position and what to do about it.
 pub fn stack(source: &Source, read: &ReadFile<'_>) -> Result<Stack, Errors> {
-    let log = Log::default();
-    let stack = load(source, read, &log);
-    let warnings = log.finish()?;
-    let stack = stack.expect("without a stack, the log has an error");
-    Ok(Stack { warnings, ..stack })
+    stack_in(&Deployed::default(), source, read)
+}
+
+/// Like [`stack`], but volumes keep the names that they have in a cluster.
+///
+/// # Errors
+/// As [`stack`].
+pub fn stack_in(
+    deployed: &Deployed,
+    source: &Source,
+    read: &ReadFile<'_>,
+) -> Result<Stack, Errors> {
+    finished(Some(deployed), source, read)
+}
+
+/// Finds the mistakes that [`stack_in`] reports for every cluster.
+///
+/// # Errors
+/// As [`stack`], but without collisions between the names of volumes.
+pub fn check(source: &Source, read: &ReadFile<'_>) -> Result<(), Errors> {
+    finished(None, source, read).map(drop)
 }
 
 /// The name that [`stack`] gives the stack, even if the rest of the files has mistakes. `None` without a readable file.
 #[must_use]
 pub fn name(source: &Source, read: &ReadFile<'_>) -> Option<String> {
+    let log = &Log::default();
+    let found = Reader { source, read, log }.files()?;
+    stack_name(
+        source,
+        &parsed(&found, log)?,
+        &found.variables,
+        &found.directory,
+        log,
+    )
+}
+
+fn finished(
+    deployed: Option<&Deployed>,
+    source: &Source,
+    read: &ReadFile<'_>,
+) -> Result<Stack, Errors> {
     let log = Log::default();
-    let found = files(source, read, &log)?;
-    let documents = found
-        .texts
-        .iter()
-        .map(|(path, text)| parse(path, text, &log));
-    let documents: Vec<Node> = documents.collect::<Option<_>>()?;
-    stack_name(source, &documents, &found.variables, &found.directory, &log)
+    let stack = load(
+        &Reader {
+            source,
+            read,
+            log: &log,
+        },
+        deployed,
+    );
+    let warnings = log.finish()?;
+    let stack = stack.expect("without a stack, the log has an error");
+    Ok(Stack { warnings, ..stack })
+}
+
+/// The documents of all files. `None` after a syntax error, with which the others would only lead to confusing errors.
+fn parsed(files: &Files, log: &Log) -> Option<Vec<Node>> {
+    let texts = files.texts.iter();
+    let documents: Vec<_> = texts.map(|(path, text)| parse(path, text, log)).collect();
+    let documents: Vec<Vec<Node>> = documents.into_iter().collect::<Option<_>>()?;
+    Some(documents.into_iter().flatten().collect())
 }
 
 /// Reads and merges the files. `None` after an error.
-fn load(source: &Source, read: &ReadFile<'_>, log: &Log) -> Option<Stack> {
+fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
+    let Reader { source, read, log } = *reader;
+    let files = reader.files()?;
+    let documents = parsed(&files, log)?;
     let Files {
-        texts,
         directory,
         mut variables,
-    } = files(source, read, log)?;
-    let documents: Vec<Option<Node>> = texts
-        .iter()
-        .map(|(path, text)| parse(path, text, log))
-        .collect();
-    // After a syntax error, the other files would only lead to confusing errors.
-    let mut documents: Vec<Node> = documents.into_iter().collect::<Option<_>>()?;
+        ..
+    } = files;
     let name = stack_name(source, &documents, &variables, &directory, log)?;
-    variables.set("COMPOSE_PROJECT_NAME".to_owned(), name.clone());
-    for document in &mut documents {
-        variables.apply(document, "", log);
-    }
-    let mut document = documents
-        .into_iter()
-        .reduce(|earlier, later| merge("", earlier, later))?;
-    remove_reset(&mut document);
-    let document = Item::document(&document, log);
-    let profiles = variables
-        .get("COMPOSE_PROFILES")
-        .unwrap_or_default()
-        .split(',')
-        .map(str::to_owned);
+    variables
+        .values
+        .insert("COMPOSE_PROJECT_NAME".to_owned(), name.clone());
+    let profiles = variables.get("COMPOSE_PROFILES").unwrap_or_default();
+    let profiles = profiles.split(',').map(|profile| profile.trim().to_owned());
     let profiles: BTreeSet<String> = source.profiles.iter().cloned().chain(profiles).collect();
+    let main = Scope {
+        directory,
+        variables: Rc::new(variables),
+    };
+    let (document, scopes) = documents::merged(documents, &main, reader)?;
+    let document = Item::document(&document, log);
     let mut project = Project {
         definitions: Definitions::read(&document, &name),
         name,
-        directory,
-        variables,
+        scopes,
         services: BTreeMap::new(),
+        items: BTreeMap::new(),
         log,
         shipped: RefCell::default(),
         written: BTreeSet::new(),
+        volumes: BTreeMap::new(),
         read,
     };
-    Some(translate(&document, &mut project, &profiles))
+    let services = active_services(&document, &mut project, &profiles)?;
+    let written = services
+        .iter()
+        .flat_map(|item| mounts::written_paths(item, &project));
+    project.written = written.collect();
+    if let Some(deployed) = deployed {
+        project.volumes = volume_names::choose(&project, deployed);
+    }
+    let stack = translate(&services, &project);
+    Some(checked(stack, &services, &project))
 }
 
-fn translate(document: &Item<'_>, project: &mut Project<'_>, profiles: &BTreeSet<String>) -> Stack {
+/// Checks the top of the file, and tells the project which services it has.
+fn active_services<'a>(
+    document: &Item<'a>,
+    project: &mut Project<'a>,
+    profiles: &BTreeSet<String>,
+) -> Option<Vec<Item<'a>>> {
     for field in document.entries() {
         match field.name {
             "version" => field.ignore("the version of the format has no effect"),
-            "include" => field.error("include is not supported: name all files with -c"),
             "models" => field.error("models is not supported: remove the key"),
             name if KEYS.contains(&name) => {}
             _ => field.unknown(&KEYS),
@@ -210,7 +278,21 @@ fn translate(document: &Item<'_>, project: &mut Project<'_>, profiles: &BTreeSet
     if services.is_empty() && (document.is_map() || document.is_null()) {
         document.error("the file has no services: add them under services:");
     }
+    if let Some(item) = services.get(MAX_SERVICES) {
+        item.error(format!(
+            "the stack has more than {MAX_SERVICES} services: split it"
+        ));
+        return None;
+    }
+    let mut names = BTreeMap::new();
     for item in &services {
+        let name = project.service_name(item.name);
+        if let Some(other) = names.insert(name.clone(), item.name) {
+            item.error(format!(
+                "service {other} has the same name {name} in the cluster: rename one of them"
+            ));
+        }
+        project.items.insert(item.name, item.clone());
         let own = item
             .entry("profiles")
             .map(|profiles| profiles.texts())
@@ -221,16 +303,16 @@ fn translate(document: &Item<'_>, project: &mut Project<'_>, profiles: &BTreeSet
         project.services.insert(item.name.to_owned(), is_active);
     }
     services.retain(|item| project.services.get(item.name) == Some(&true));
-    let written = services
-        .iter()
-        .flat_map(|item| mounts::written(item, project));
-    project.written = written.collect();
+    Some(services)
+}
+
+fn translate(services: &[Item<'_>], project: &Project<'_>) -> Stack {
     let (mut services, names): (Vec<Service>, Vec<_>) = services
         .iter()
         .map(|item| service::read(item, project))
         .unzip();
     for (service, name) in names.iter().flatten() {
-        service::add_name(&mut services, &project.full_name(service), name);
+        service::add_name(&mut services, &project.service_name(service), name);
     }
     order::check_cycles(&services, project);
     order::run_once(&mut services, project);
@@ -245,18 +327,29 @@ fn translate(document: &Item<'_>, project: &mut Project<'_>, profiles: &BTreeSet
     let shipped = project.shipped.take();
     configs.extend(shipped.files.into_values());
     Stack {
-        networks: definitions
-            .own(Kind::Network)
-            .map(|network| network.network_spec())
-            .collect(),
+        networks: definitions.networks(),
         secrets: stored(Kind::Secret, FileKind::Secret),
         configs,
         name: project.name.clone(),
-        services: order::sort(services),
+        services,
         warnings: Vec::new(),
-        notes: project.log.take_notes(),
+        notes: Vec::new(),
         filled: shipped.filled,
     }
+}
+
+/// Checks what depends on several parts, and sorts the services. They are still in the order of `items`.
+fn checked(mut stack: Stack, items: &[Item<'_>], project: &Project<'_>) -> Stack {
+    addresses::check(items, &stack);
+    ports::check_shared(items, &stack.services);
+    let configs = stack.configs.iter();
+    let configs = configs.map(|file| (file.name.as_str(), file)).collect();
+    for (item, service) in items.iter().zip(&stack.services) {
+        notes::container(item, &service.spec.task.containers[0], &configs);
+    }
+    stack.services = order::sort(stack.services);
+    stack.notes = project.log.take_notes();
+    stack
 }
 
 /// The stack's name: the caller's, the one of the last file that has any, or the directory's.
@@ -273,27 +366,30 @@ fn stack_name(
         .or(variables.get("COMPOSE_PROJECT_NAME"));
     let in_file = documents.iter().rev().find_map(|document| {
         let name = Item::document(document, log).entry("name")?;
-        variables.replaced(name.text()?, name.at, &name.path, log)
+        replaced(name.text()?, &[&variables.values], name.at, &name.path, log)
     });
-    let of_directory = || {
-        let name = directory
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .to_lowercase();
-        let allowed = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        let name: String = name.chars().filter(allowed).collect();
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_valid = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed)
+    };
+    let cleaned = |name: &str| {
+        let name = name.to_lowercase().replace(|c| !is_allowed(c), "");
         name.trim_start_matches(['-', '_']).to_owned()
     };
+    let of_directory = || cleaned(&directory.file_name().unwrap_or_default().to_string_lossy());
+    // Compose cleans every name of a file. A valid one stays here, because stacks with capitals exist.
+    let in_file = in_file.map(|name| {
+        if is_valid(&name) {
+            name
+        } else {
+            cleaned(&name)
+        }
+    });
     let name = given
         .map(str::to_owned)
         .or(in_file)
         .unwrap_or_else(of_directory);
-    let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
-    if !is_valid {
+    if !is_valid(&name) {
         let at = documents.first().map(|document| document.at.clone())?;
         let text =
             format!("invalid name {name:?} of the stack: expected letters, digits, '-' and '_'");

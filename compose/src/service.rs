@@ -8,9 +8,10 @@ use swarmlet_core::model::{
 use crate::item::Item;
 use crate::message::Position;
 use crate::project::{Project, Service};
+use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
-    deploy, environment, extensions, files, health, mounts, networks, options, order, ports,
+    blame, deploy, environment, extensions, files, health, mounts, networks, options, order, ports,
     settings,
 };
 
@@ -18,7 +19,7 @@ use crate::{
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The keys that a service may have besides those of the table of settings, for the advice about a misspelt one.
-const KEYS: [&str; 44] = [
+const KEYS: [&str; 46] = [
     "cap_add",
     "cap_drop",
     "command",
@@ -34,6 +35,7 @@ const KEYS: [&str; 44] = [
     "entrypoint",
     "env_file",
     "environment",
+    "extends",
     "extra_hosts",
     "gpus",
     "group_add",
@@ -58,6 +60,7 @@ const KEYS: [&str; 44] = [
     "tmpfs",
     "ulimits",
     "volumes",
+    "volumes_from",
     "attach",
     "build",
     "develop",
@@ -66,7 +69,7 @@ const KEYS: [&str; 44] = [
 ];
 
 /// Keys that Compose knows and swarmlet refuses, with what to do instead.
-const REFUSED: [(&str, &str); 34] = [
+const REFUSED: [(&str, &str); 32] = [
     ("annotations", "remove the key, or use labels"),
     ("blkio_config", "remove the key"),
     ("cgroup", "remove the key"),
@@ -82,10 +85,6 @@ const REFUSED: [(&str, &str); 34] = [
     ("credential_spec", "remove the key"),
     ("device_cgroup_rules", "remove the key"),
     ("domainname", "write the whole name into hostname"),
-    (
-        "extends",
-        "copy the keys of the other service, or merge them with an anchor: <<: *NAME",
-    ),
     ("external_links", "put both services into one network"),
     ("isolation", "remove the key"),
     ("label_file", "write the labels into labels"),
@@ -110,7 +109,6 @@ const REFUSED: [(&str, &str); 34] = [
         "volume_driver",
         "write the driver into the volume's definition",
     ),
-    ("volumes_from", "name the same volumes in both services"),
     ("log_driver", "write logging: {driver: NAME}"),
     ("log_opt", "write logging: {options: …}"),
 ];
@@ -133,9 +131,9 @@ impl Draft<'_> {
     fn add_name(&mut self, item: &Item<'_>, service: &str, name: &str) -> bool {
         let services = &self.project.services;
         if !services.contains_key(service) {
-            item.error(format!(
-                "service {service} is not defined: add it, or remove the link"
-            ));
+            let known = services.keys().map(String::as_str);
+            let advice = advice(service, known, "add it, or remove the link");
+            item.error(format!("service {service} is not defined: {advice}"));
         } else if service != name && services.contains_key(name) {
             item.warn(format!(
                 "{name} is the name of another service: containers do not find {service} by it"
@@ -153,11 +151,12 @@ impl Draft<'_> {
         let (container, task) = (&mut self.container, &mut self.spec.task);
         match field.name {
             "image" => container.image = text().unwrap_or_default(),
-            "command" => container.args = command(field),
-            "entrypoint" => container.entrypoint = command(field),
+            "command" => container.args = command(field).unwrap_or_default(),
+            "entrypoint" => container.entrypoint = entrypoint(field),
             "healthcheck" if !field.is_null() => container.health = Some(health::read(field)),
             "labels" => container.labels.extend(field.map()),
             "logging" if !field.is_null() => task.log_driver = Some(logging(field)),
+            "platform" if field.is_empty() => {}
             "platform" => task.placement.platforms.extend(field.parsed(platform)),
             "cpus" => task.resources.limits.nano_cpus = field.parsed(nano_cpus).unwrap_or_default(),
             "mem_limit" => {
@@ -192,7 +191,7 @@ impl Draft<'_> {
             "expose" => field.ignore("containers reach each other on every port without it"),
             // These are read together with other keys.
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
-            | "healthcheck" | "logging" | "volumes" => {}
+            | "healthcheck" | "logging" | "volumes" | "volumes_from" => {}
             name => {
                 if options::read(field, self) {
                     return;
@@ -235,7 +234,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         project,
         name: item.name,
         spec: ServiceSpec {
-            name: project.full_name(item.name),
+            name: project.service_name(item.name),
             labels: [namespace()].into(),
             ..ServiceSpec::default()
         },
@@ -262,9 +261,8 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         deploy::read(section, &mut draft);
     }
     draft.spec.task.restart = deploy::restart(item, section.as_ref());
-    if let Some(volumes) = item.entry("volumes") {
-        mounts::volumes(&volumes, &mut draft);
-    }
+    order::after_lenders(item, &mut draft);
+    mounts::volumes(item, &mut draft);
     let Draft {
         mut spec,
         container,
@@ -276,7 +274,11 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         && item.entry("build").is_none()
         && !project.log.has_error_in(&item.path)
     {
-        item.error("the service has no image: add image: NAME");
+        let field = item.entry("image");
+        field
+            .as_ref()
+            .unwrap_or(item)
+            .error("the service has no image: add image: NAME");
     }
     spec.labels
         .insert(IMAGE_LABEL.to_owned(), container.image.clone());
@@ -286,10 +288,8 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     health::clear_if_disabled(&mut spec);
     spec.normalize();
     spec.origins = origins_of_file(&spec);
-    if !project.log.has_error_in(&item.path)
-        && let Err(error) = spec.validate()
-    {
-        item.error(error);
+    if !project.log.has_error_in(&item.path) {
+        blame::validate(item, &spec);
     }
     let service = Service {
         spec,
@@ -314,20 +314,20 @@ pub(crate) fn add_name(services: &mut [Service], service: &str, name: &str) {
     }
 }
 
-/// A command as a list, or as a text that is split like in a shell.
-fn command(field: &Item<'_>) -> Vec<String> {
-    if field.is_null() {
-        return Vec::new();
+/// A command as a list, or as a text that is split like in a shell. `None` without a value.
+fn command(field: &Item<'_>) -> Option<Vec<String>> {
+    if field.is_list() {
+        return Some(field.texts());
     }
-    let command = if field.is_list() {
-        Some(field.texts())
-    } else {
-        field.parsed(words)
-    };
-    if command.as_ref().is_some_and(Vec::is_empty) {
-        field.error("an empty command is not supported: remove the key to use the image's own, or name a program");
+    field.parsed(words)
+}
+
+/// An empty entrypoint removes that of the image. As in Docker, the specification has one empty word for it.
+fn entrypoint(field: &Item<'_>) -> Vec<String> {
+    match command(field) {
+        Some(words) if words.is_empty() => vec![String::new()],
+        words => words.unwrap_or_default(),
     }
-    command.unwrap_or_default()
 }
 
 fn logging(section: &Item<'_>) -> LogDriver {

@@ -1,17 +1,18 @@
 //! The keys of the table of settings.
 
+use std::sync::LazyLock;
+
 use swarmlet_core::model::{Section, ServiceSpec, Setting};
 
 use crate::item::Item;
 use crate::ports;
+use crate::spelling::{distance, is_misspelt};
 use crate::{extensions, values};
 
 /// Reads all of them into a specification that already has its container and its checks.
 pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
     for setting in Setting::all() {
-        let key = setting.compose_key();
-        let mut names = key.split('.');
-        let Some(field) = names.try_fold(service.clone(), |item, name| item.entry(name)) else {
+        let Some(field) = service.find(&setting.compose_key()) else {
             continue;
         };
         let Some(value) = field.parsed(|text| values::setting(setting.row, text)) else {
@@ -31,8 +32,11 @@ pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
 /// Reports a key of a mapping, unless [`read`] reads it. `prefix` is the path from the service to the mapping, as in
 /// `deploy.`, and `known` are the mapping's other keys.
 pub(crate) fn other_key(field: &Item<'_>, prefix: &str, known: &[&str]) {
-    let all: Vec<String> = Setting::all().map(Setting::compose_key).collect();
-    let mut all: Vec<&str> = all.iter().map(String::as_str).collect();
+    static KEYS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+        let keys = |setting: Setting| (format!("x-{}", setting.flag()), setting.compose_key());
+        Setting::all().map(keys).collect()
+    });
+    let mut all: Vec<&str> = KEYS.iter().map(|(_, key)| key.as_str()).collect();
     all.extend(extensions::KEYS);
     let own = all.iter().filter_map(|key| key.strip_prefix(prefix));
     let own: Vec<&str> = own.filter(|key| !key.contains('.')).collect();
@@ -45,5 +49,28 @@ pub(crate) fn other_key(field: &Item<'_>, prefix: &str, known: &[&str]) {
     if field.name.starts_with("x-") && ports::KEYS.contains(&field.name) {
         return field.warn("the key has no effect here: move it into the long form of a port");
     }
+    if field.name.starts_with("x-")
+        && let Some(key) = meant(field.name, &KEYS)
+    {
+        return field.warn(format!("the key has no effect: did you mean {key}?"));
+    }
     field.unknown(&[known, &own].concat());
+}
+
+/// The key that a user means with `x-NAME`. `keys` has `x-FLAG` and the real key of each setting: flags for which Compose
+/// has a key have none with `x-`.
+fn meant<'a>(name: &str, keys: &'a [(String, String)]) -> Option<&'a str> {
+    const FAMILIES: [&str; 4] = ["x-check-", "x-lb-", "x-rollback-", "x-update-"];
+    let family = FAMILIES.iter().find(|family| name.starts_with(**family));
+    let keys = keys.iter().map(|(flag, key)| (flag.as_str(), key.as_str()));
+    let close = keys
+        .chain(extensions::KEYS.map(|key| (key, key)))
+        .filter(|(flag, key)| {
+            // Users have keys such as `x-user` for their anchors.
+            let is_special = flag == key || flag.matches('-').count() > 1;
+            let is_of_family = family.is_some_and(|family| flag.starts_with(*family));
+            is_of_family || (is_special && is_misspelt(name, flag))
+        });
+    let (_, key) = close.min_by_key(|(flag, _)| distance(name, flag))?;
+    Some(key)
 }

@@ -6,20 +6,29 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::dotenv;
+use crate::encoding::decode;
 use crate::message::{Log, Position};
-use crate::paths::{Found, clean, way};
-use crate::variables::Variables;
+use crate::paths::{Found, clean};
+use crate::variables::{Values, Variables};
 
 /// Reads what is at a path of the user's machine. Files that are too large for a stack may be an error of the kind
 /// `FileTooLarge`.
 pub type ReadFile<'a> = dyn Fn(&Path) -> io::Result<Found> + 'a;
 
-/// The files that Compose finds without `-f`, in this order, each with the file that is merged into it.
-const DEFAULT_FILES: [(&str, &str); 4] = [
-    ("compose.yaml", "compose.override.yaml"),
-    ("compose.yml", "compose.override.yml"),
-    ("docker-compose.yml", "docker-compose.override.yml"),
-    ("docker-compose.yaml", "docker-compose.override.yaml"),
+/// The files that Compose finds without `-f`. The first one that exists counts.
+const DEFAULT_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
+
+/// The first of these is merged into the file that was found, however that one is named.
+const OVERRIDE_FILES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
 ];
 
 /// Which files to read, and how.
@@ -32,6 +41,8 @@ pub struct Source {
     pub files: Vec<PathBuf>,
     /// The directory of `.env`, to which paths in the files are relative. `None` means that of the first file.
     pub base: Option<PathBuf>,
+    /// The files with variables that replace `.env`. Later files win. If empty, `COMPOSE_ENV_FILES` may list them.
+    pub env_files: Vec<PathBuf>,
     /// The stack's name. `None` takes it from the file's key `name`, or from the directory.
     pub name: Option<String>,
     /// The active profiles; `*` activates all.
@@ -50,126 +61,168 @@ pub(crate) struct Files {
     pub(crate) variables: Variables,
 }
 
-/// An error that is in the log.
-struct Logged;
-
-/// Reads the files. `None` after an error.
-pub(crate) fn files(source: &Source, read: &ReadFile<'_>, log: &Log) -> Option<Files> {
-    let reader = Reader { source, read, log };
-    reader.files().ok()
-}
-
-struct Reader<'a> {
-    source: &'a Source,
-    read: &'a ReadFile<'a>,
-    log: &'a Log,
+/// Reads files of the user's machine. Its methods return `None` after an error, which is in the log.
+pub(crate) struct Reader<'a> {
+    pub(crate) source: &'a Source,
+    pub(crate) read: &'a ReadFile<'a>,
+    pub(crate) log: &'a Log,
 }
 
 impl Reader<'_> {
-    fn files(&self) -> Result<Files, Logged> {
-        let paths = self.listed()?;
-        let files = if paths.is_empty() {
-            self.default_files()?
-        } else {
-            // All files that cannot be read are reported.
-            let files: Vec<_> = paths.into_iter().map(|path| self.required(path)).collect();
-            files.into_iter().collect::<Result<_, _>>()?
+    pub(crate) fn files(&self) -> Option<Files> {
+        let source = self.source;
+        let mut variables = Variables {
+            values: source.environment.clone(),
         };
-        let base = self.source.base.clone().or_else(|| {
-            let first = self.source.directory.join(&files.first()?.0);
+        let mut env_files = source.env_files.clone();
+        if env_files.is_empty() {
+            env_files = list(variables.get("COMPOSE_ENV_FILES"), ",");
+        }
+        self.add_env_files(&env_files, &mut variables)?;
+        // Without named files, the current directory's `.env` may name them. It then wins over the one next to them.
+        let starts_here = env_files.is_empty() && source.files.is_empty();
+        if starts_here {
+            self.add_dotenv(&source.directory, &mut variables)?;
+        }
+        let files = self.compose_files(&variables)?;
+        let base = source.base.clone().or_else(|| {
+            let first = source.directory.join(&files.first()?.0);
             first.parent().map(Path::to_owned)
         });
-        let directory = clean(&base.ok_or(Logged)?);
-        let mut variables = self.variables(&directory)?;
-        variables.current_directory = way(&directory, &self.source.directory);
+        let directory = clean(&base?);
+        let is_read = starts_here && directory == source.directory;
+        if env_files.is_empty() && !is_read {
+            self.add_dotenv(&directory, &mut variables)?;
+        }
         let texts = files.into_iter().map(|(path, text)| (shown(&path), text));
-        Ok(Files {
+        Some(Files {
             texts: texts.collect(),
             directory,
             variables,
         })
     }
 
-    /// The files that the caller or `COMPOSE_FILE` names. Like other variables, that one may be in `.env`.
-    fn listed(&self) -> Result<Vec<PathBuf>, Logged> {
-        const LIST: &str = "COMPOSE_FILE";
-        if !self.source.files.is_empty() {
-            return Ok(self.source.files.clone());
-        }
-        let variables = match self.source.environment.contains_key(LIST) {
-            true => Variables::new(&self.source.environment),
-            false => self.variables(&self.source.directory)?,
-        };
-        let separator = variables.get("COMPOSE_PATH_SEPARATOR");
-        let separator = separator.filter(|text| !text.is_empty()).unwrap_or(":");
-        let list = variables.get(LIST).unwrap_or_default().split(separator);
-        let paths = list.filter(|path| !path.is_empty());
-        Ok(paths.map(PathBuf::from).collect())
+    /// Adds the variables of a directory's `.env` that are not set yet.
+    pub(crate) fn add_dotenv(&self, directory: &Path, variables: &mut Variables) -> Option<()> {
+        let path = directory.join(".env");
+        let file = self.optional(&path)?.map(|text| (self.short(&path), text));
+        self.add(file.as_slice(), variables);
+        Some(())
     }
 
-    /// The environment, and below it the variables of `.env`.
-    fn variables(&self, directory: &Path) -> Result<Variables, Logged> {
-        let mut variables = Variables::new(&self.source.environment);
-        let Some(content) = self.optional(&directory.join(".env"))? else {
-            return Ok(variables);
-        };
-        for (name, value) in dotenv::parse(&".env".into(), &content, &variables, self.log) {
-            if !self.source.environment.contains_key(&name) {
-                variables.set(name, value);
-            }
-        }
-        Ok(variables)
+    /// Adds the variables of files that are not set yet. Later files win over earlier ones.
+    pub(crate) fn add_env_files(&self, paths: &[PathBuf], variables: &mut Variables) -> Option<()> {
+        // It is the usual way to ask for no variables.
+        let paths = paths
+            .iter()
+            .filter(|path| path.as_path() != Path::new("/dev/null"));
+        let files = self.required(paths.map(|path| self.short(path)).collect())?;
+        self.add(&files, variables);
+        Some(())
     }
 
-    fn default_files(&self) -> Result<Vec<(PathBuf, String)>, Logged> {
-        let directories = self.source.directory.ancestors();
-        for (directory, (file, further)) in
-            directories.flat_map(|one| DEFAULT_FILES.map(|files| (one, files)))
-        {
-            let (first, further) = (directory.join(file), directory.join(further));
-            if let Some(text) = self.optional(&first)? {
-                let further = self.optional(&further)?.map(|text| (further, text));
-                let files = [Some((first, text)), further].into_iter().flatten();
-                return Ok(files
-                    .map(|(path, text)| (self.short(&path), text))
-                    .collect());
+    pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
+        Ok(decode(&content((self.read)(path))?))
+    }
+
+    /// The name of a file in messages.
+    pub(crate) fn shown(&self, path: &Path) -> Arc<str> {
+        shown(&self.short(path))
+    }
+
+    fn add(&self, files: &[(PathBuf, String)], variables: &mut Variables) {
+        let mut found = Values::new();
+        for (path, text) in files {
+            dotenv::parse(
+                &shown(path),
+                text,
+                &[&variables.values],
+                &mut found,
+                self.log,
+            );
+        }
+        for (name, value) in found {
+            variables.values.entry(name).or_insert(value);
+        }
+    }
+
+    /// The files that the caller or `COMPOSE_FILE` names, or else those that Compose finds.
+    fn compose_files(&self, variables: &Variables) -> Option<Vec<(PathBuf, String)>> {
+        let mut paths = self.source.files.clone();
+        if paths.is_empty() {
+            let separator = variables.get("COMPOSE_PATH_SEPARATOR");
+            let separator = separator.filter(|text| !text.is_empty()).unwrap_or(":");
+            paths = list(variables.get("COMPOSE_FILE"), separator);
+        }
+        if !paths.is_empty() {
+            return self.required(paths);
+        }
+        for directory in self.source.directory.ancestors() {
+            if let Some(first) = self.first_of(directory, &DEFAULT_FILES)? {
+                let further = self.first_of(directory, &OVERRIDE_FILES)?;
+                return Some([first].into_iter().chain(further).collect());
             }
         }
         let text = "no compose.yaml in this directory or above it: name a file with -c";
         let at = Position::whole_file(shown(&self.source.directory));
         self.log.error(&at, "", text);
-        Err(Logged)
+        None
     }
 
-    fn required(&self, path: PathBuf) -> Result<(PathBuf, String), Logged> {
-        match self.text(&self.source.directory.join(&path)) {
-            Ok(text) => Ok((path, text)),
-            Err(error) => Err(self.unreadable(&path, &error)),
+    /// Reads the first file that exists, and warns about the others.
+    fn first_of(&self, directory: &Path, names: &[&str]) -> Option<Option<(PathBuf, String)>> {
+        for (index, name) in names.iter().enumerate() {
+            let Some(text) = self.optional(&directory.join(name))? else {
+                continue;
+            };
+            for other in names[index + 1..].iter().map(|other| directory.join(other)) {
+                if self.text(&other).is_ok() {
+                    let text =
+                        format!("the file is not read, because {name} exists: remove one of them");
+                    self.log
+                        .warn(&Position::whole_file(self.shown(&other)), "", text);
+                }
+            }
+            return Some(Some((self.short(&directory.join(name)), text)));
         }
+        Some(None)
+    }
+
+    /// Reads files that must exist, and reports all that cannot be read.
+    fn required(&self, paths: Vec<PathBuf>) -> Option<Vec<(PathBuf, String)>> {
+        let mut bytes = 0;
+        let read = |path: PathBuf| {
+            // A list may name a large file again and again.
+            self.log
+                .spend(&Position::whole_file(shown(&path)), "", 1, bytes)?;
+            let text = self.text(&self.source.directory.join(&path));
+            let text = text.map_err(|error| self.unreadable(&path, &error)).ok()?;
+            bytes = text.len();
+            Some((path, text))
+        };
+        let files: Vec<_> = paths.into_iter().map(read).collect();
+        files.into_iter().collect()
     }
 
     /// Reads a file that may be missing. A file that is there and cannot be read is an error: without its settings, the
     /// stack would be another one.
-    fn optional(&self, path: &Path) -> Result<Option<String>, Logged> {
+    fn optional(&self, path: &Path) -> Option<Option<String>> {
         match self.text(path) {
-            Ok(text) => Ok(Some(text)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Ok(text) => Some(Some(text)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Some(None),
             // Python's virtual environments are often in a directory `.env`.
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => Ok(None),
-            Err(error) => Err(self.unreadable(&self.short(path), &error)),
+            Err(error) if error.kind() == io::ErrorKind::IsADirectory => Some(None),
+            Err(error) => {
+                self.unreadable(&self.short(path), &error);
+                None
+            }
         }
     }
 
-    fn text(&self, path: &Path) -> io::Result<String> {
-        let content = content((self.read)(path))?;
-        Ok(String::from_utf8_lossy(&content).into_owned())
-    }
-
-    fn unreadable(&self, path: &Path, error: &io::Error) -> Logged {
+    fn unreadable(&self, path: &Path, error: &io::Error) {
         let at = Position::whole_file(shown(path));
         self.log
             .error(&at, "", format!("cannot read the file: {error}"));
-        Logged
     }
 
     /// The path from the current directory, if it leads down.
@@ -177,6 +230,14 @@ impl Reader<'_> {
         let short = path.strip_prefix(&self.source.directory);
         short.unwrap_or(path).to_owned()
     }
+}
+
+fn list(text: Option<&str>, separator: &str) -> Vec<PathBuf> {
+    let paths = text.unwrap_or_default().split(separator);
+    paths
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from)
+        .collect()
 }
 
 /// The content of a file.

@@ -1,50 +1,55 @@
 //! Variables in Compose files: `$NAME`, `${NAME:-default}` and the other forms, also nested.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 
+use crate::encoding::{self, INVALID};
+use crate::limits::{MAX_LEVELS, MAX_VALUE_BYTES};
 use crate::message::{Log, Position};
 use crate::yaml::{Node, Value};
+
+/// Variables by their names.
+pub(crate) type Values = BTreeMap<String, String>;
 
 /// The caller's environment, and below it the variables of `.env`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Variables {
-    /// The caller's directory, relative to that of the files. See [`mount`].
-    pub(crate) current_directory: String,
-    values: BTreeMap<String, String>,
-    /// Names that were used without a value and without a default.
-    unset: RefCell<BTreeSet<String>>,
+    pub(crate) values: Values,
 }
 
 impl Variables {
-    pub(crate) fn new(environment: &BTreeMap<String, String>) -> Self {
-        Self {
-            current_directory: String::new(),
-            values: environment.clone(),
-            unset: RefCell::default(),
-        }
-    }
-
-    pub(crate) fn set(&mut self, name: String, value: String) {
-        self.values.insert(name, value);
-    }
-
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
-    /// Replaces the variables in all values of a tree, but not in its keys.
-    pub(crate) fn apply(&self, node: &mut Node, key: &str, log: &Log) {
+    /// What a copy costs, like [`Node::weight`].
+    pub(crate) fn weight(&self) -> (usize, usize) {
+        let bytes = self
+            .values
+            .iter()
+            .map(|(name, value)| name.len() + value.len());
+        (self.values.len(), bytes.sum())
+    }
+
+    /// Replaces the variables in all values of a document, but not in its keys. `current` is the caller's directory,
+    /// relative to that of the file: see [`mount`].
+    pub(crate) fn apply(&self, document: &mut Node, current: &str, log: &Log) {
+        self.apply_below(document, &mut String::new(), current, log);
+    }
+
+    fn apply_below(&self, node: &mut Node, key: &mut String, current: &str, log: &Log) {
+        let length = key.len();
         match &mut node.value {
             Value::Null => {}
             Value::Scalar { text, plain } => {
-                if !text.contains('$') {
+                if !text.contains(['$', INVALID]) {
                     return;
                 }
                 if key.starts_with("services.") && key.contains(".volumes[") {
-                    *text = mount(text, &self.current_directory);
+                    *text = mount(text, current);
                 }
-                match self.replaced(text, &node.at, key, log) {
+                let result = replaced(text, &[&self.values], &node.at, key, log);
+                match result.and_then(|result| valid(result, &node.at, key, log)) {
                     Some(result) => (*text, *plain) = (result, false),
                     // The text would only lead to further errors.
                     None => node.value = Value::Null,
@@ -52,38 +57,94 @@ impl Variables {
             }
             Value::List(items) => {
                 for (index, item) in items.iter_mut().enumerate() {
-                    self.apply(item, &format!("{key}[{index}]"), log);
+                    // Writing to a string cannot fail.
+                    let _ = write!(key, "[{index}]");
+                    self.apply_below(item, key, current, log);
+                    key.truncate(length);
                 }
             }
             Value::Map(entries) => {
                 for entry in entries {
-                    let dot = if key.is_empty() { "" } else { "." };
-                    self.apply(&mut entry.value, &format!("{key}{dot}{}", entry.key), log);
+                    key.push_str(if length == 0 { "" } else { "." });
+                    key.push_str(&entry.key);
+                    if entry.key.contains(INVALID) {
+                        log.error(&entry.at, &key[..length], encoding::refusal("a key"));
+                    }
+                    self.apply_below(&mut entry.value, key, current, log);
+                    key.truncate(length);
                 }
             }
         }
     }
+}
 
-    /// Replaces the variables in a text, and reports errors and variables without a value.
-    pub(crate) fn replaced(
-        &self,
-        text: &str,
-        at: &Position,
-        key: &str,
-        log: &Log,
-    ) -> Option<String> {
-        let result = self.substitute(text);
-        for name in self.unset.take() {
-            let advice = format!(
-                "variable {name} is not set, so it is empty: set it in the environment or in .env, or write \
-                 ${{{name}:-DEFAULT}}"
-            );
-            log.warn(at, key, advice);
+/// Replaces the variables in a text, and reports errors and variables without a value. The first layer that has a
+/// variable wins.
+pub(crate) fn replaced(
+    text: &str,
+    layers: &[&Values],
+    at: &Position,
+    key: &str,
+    log: &Log,
+) -> Option<String> {
+    if log.budget.is_spent() {
+        return None;
+    }
+    let mut expansion = Expansion::new(layers);
+    let result = expansion.substitute(text);
+    let keys = expansion.unset.len() * key.len();
+    log.spend(at, key, expansion.unset.len(), expansion.copied + keys)?;
+    for name in &expansion.unset {
+        log.unset(at, key, name);
+    }
+    result.map_err(|error| log.error(at, key, error)).ok()
+}
+
+/// Refuses a value with bytes that its file's encoding does not have.
+fn valid(text: String, at: &Position, key: &str, log: &Log) -> Option<String> {
+    if text.contains(INVALID) {
+        log.error(
+            at,
+            key,
+            encoding::refusal("the value, or a variable in it,"),
+        );
+        return None;
+    }
+    Some(text)
+}
+
+/// The replacement of the variables in one value.
+struct Expansion<'a> {
+    layers: &'a [&'a Values],
+    /// Names that were used without a value and without a default.
+    unset: BTreeSet<String>,
+    /// The bytes that came from variables.
+    copied: usize,
+    level: usize,
+}
+
+impl<'a> Expansion<'a> {
+    fn new(layers: &'a [&'a Values]) -> Self {
+        Self {
+            layers,
+            unset: BTreeSet::new(),
+            copied: 0,
+            level: 0,
         }
-        result.map_err(|error| log.error(at, key, error)).ok()
     }
 
-    fn substitute(&self, text: &str) -> Result<String, String> {
+    fn get(&self, name: &str) -> Option<&'a str> {
+        let value = self.layers.iter().find_map(|layer| layer.get(name));
+        value.map(String::as_str)
+    }
+
+    fn substitute(&mut self, text: &str) -> Result<String, String> {
+        if self.level > MAX_LEVELS {
+            return Err(format!(
+                "variables are nested more than {MAX_LEVELS} levels deep: use fewer of them"
+            ));
+        }
+        self.level += 1;
         let mut result = String::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('$') {
@@ -103,16 +164,17 @@ impl Variables {
                 result.push_str(&if name.is_empty() {
                     "$".to_owned()
                 } else {
-                    self.value_or_empty(name)
+                    self.value_or_empty(name)?
                 });
                 rest = after;
             }
         }
         result.push_str(rest);
+        self.level -= 1;
         Ok(result)
     }
 
-    fn braced(&self, expression: &str) -> Result<String, String> {
+    fn braced(&mut self, expression: &str) -> Result<String, String> {
         let (name, operation) = expression.split_at(name_length(expression));
         let invalid = || {
             format!(
@@ -124,7 +186,7 @@ impl Variables {
             return Err(invalid());
         }
         if operation.is_empty() {
-            return Ok(self.value_or_empty(name));
+            return self.value_or_empty(name);
         }
         let (empty_counts, operation) = match operation.strip_prefix(':') {
             Some(operation) => (false, operation),
@@ -134,7 +196,7 @@ impl Variables {
             .get(name)
             .filter(|value| empty_counts || !value.is_empty());
         match (operation.split_at_checked(1), value) {
-            (Some(("-", _) | ("?", _)), Some(value)) => Ok(value.to_owned()),
+            (Some(("-", _) | ("?", _)), Some(value)) => self.copy(value),
             (Some(("-", default)), None) => self.substitute(default),
             (Some(("+", replacement)), Some(_)) => self.substitute(replacement),
             (Some(("+", _)), None) => Ok(String::new()),
@@ -149,11 +211,23 @@ impl Variables {
         }
     }
 
-    fn value_or_empty(&self, name: &str) -> String {
-        self.get(name).map(str::to_owned).unwrap_or_else(|| {
-            self.unset.borrow_mut().insert(name.to_owned());
-            String::new()
-        })
+    fn value_or_empty(&mut self, name: &str) -> Result<String, String> {
+        let Some(value) = self.get(name) else {
+            self.unset.insert(name.to_owned());
+            return Ok(String::new());
+        };
+        self.copy(value)
+    }
+
+    fn copy(&mut self, value: &str) -> Result<String, String> {
+        self.copied += value.len();
+        if self.copied > MAX_VALUE_BYTES {
+            return Err(format!(
+                "variables make the value larger than {} MiB: put large texts into a config",
+                MAX_VALUE_BYTES >> 20
+            ));
+        }
+        Ok(value.to_owned())
     }
 }
 
@@ -179,7 +253,8 @@ fn name_length(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
-/// The position of the brace that closes an expression. Defaults may contain further pairs of braces.
+/// The position of the brace that closes an expression. Defaults may contain further pairs of braces. If one
+/// stays open, as in `${A:-{}`, the last brace closes the expression.
 fn closing_brace(text: &str) -> Option<usize> {
     let mut open = 0;
     for (position, c) in text.char_indices() {
@@ -190,7 +265,7 @@ fn closing_brace(text: &str) -> Option<usize> {
             _ => {}
         }
     }
-    None
+    text.rfind('}')
 }
 
 #[cfg(test)]
@@ -214,14 +289,16 @@ mod tests {
     fn all_forms_of_variables() {
         let environment = [("SET", "s"), ("EMPTY", ""), ("OTHER", "o")];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let variables = Variables::new(&environment.into());
-        let check =
-            |text: &str, expected: Result<&str, &str>| match (variables.substitute(text), expected)
-            {
-                (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
-                (Err(found), Err(part)) => assert!(found.contains(part), "{text}: {found}"),
-                (found, expected) => panic!("{text}: {found:?} instead of {expected:?}"),
-            };
+        let values = Values::from(environment);
+        let layers = [&values];
+        let check = |text: &str, expected: Result<&str, &str>| match (
+            Expansion::new(&layers).substitute(text),
+            expected,
+        ) {
+            (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
+            (Err(found), Err(part)) => assert!(found.contains(part), "{text}: {found}"),
+            (found, expected) => panic!("{text}: {found:?} instead of {expected:?}"),
+        };
         for (text, expected) in [
             ("a", "a"),
             ("$SET-x ${SET}y", "s-x sy"),

@@ -3,16 +3,13 @@
 //! A generic value would turn `1.10` into a number and `yes` into a boolean, and would lose `!reset`. Aliases and merge
 //! keys (`<<`) are applied here, as in Compose: before variables, and file by file.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
 
+use crate::limits::{MAX_DOCUMENTS, MAX_ENTRIES, MAX_KEY_BYTES};
 use crate::message::{Log, Position};
-
-/// The maximum number of values that aliases may copy. A hundred services that copy a hundred values each need a tenth
-/// of it; without a limit, a few lines of nested aliases could fill the memory.
-const MAX_COPIED: usize = 100_000;
 
 /// The maximum depth of an anchored value. With the parser's own limit, this keeps every tree shallow enough for
 /// recursive functions.
@@ -43,7 +40,7 @@ pub(crate) enum Value {
     Null,
     Scalar {
         text: String,
-        /// Whether it is written without quotes.
+        /// Whether it is written without quotes or `!!str`, so that YAML may read it as a number or a boolean.
         plain: bool,
     },
     List(Vec<Node>),
@@ -64,6 +61,47 @@ impl Node {
         Self { at, change, value }
     }
 
+    pub(crate) fn text(&self) -> Option<&str> {
+        match &self.value {
+            Value::Scalar { text, .. } => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The entries of a mapping; none for other values.
+    pub(crate) fn entries(&self) -> &[Entry] {
+        match &self.value {
+            Value::Map(entries) => entries,
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.entries().iter().map(|entry| entry.key.as_str())
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+        let entry = self.entries().iter().find(|entry| entry.key == key)?;
+        Some(&entry.value)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+        let Value::Map(entries) = &mut self.value else {
+            return None;
+        };
+        let entry = entries.iter_mut().find(|entry| entry.key == key)?;
+        Some(&mut entry.value)
+    }
+
+    /// Removes an entry of a mapping.
+    pub(crate) fn take(&mut self, key: &str) -> Option<Entry> {
+        let Value::Map(entries) = &mut self.value else {
+            return None;
+        };
+        let index = entries.iter().position(|entry| entry.key == key)?;
+        Some(entries.remove(index))
+    }
+
     fn depth(&self) -> usize {
         let inner = match &self.value {
             Value::Null | Value::Scalar { .. } => None,
@@ -73,27 +111,32 @@ impl Node {
         1 + inner.unwrap_or_default()
     }
 
-    /// The number of values in it, including itself.
-    fn size(&self) -> usize {
-        1 + match &self.value {
-            Value::Null | Value::Scalar { .. } => 0,
-            Value::List(items) => items.iter().map(Self::size).sum(),
-            Value::Map(entries) => entries.iter().map(|entry| entry.value.size()).sum(),
+    /// What a copy costs: the number of its keys and values, and the bytes of their text.
+    pub(crate) fn weight(&self) -> (usize, usize) {
+        let add = |sum: (usize, usize), one: (usize, usize)| (sum.0 + one.0, sum.1 + one.1);
+        match &self.value {
+            Value::Null => (1, 0),
+            Value::Scalar { text, .. } => (1, text.len()),
+            Value::List(items) => items.iter().map(Self::weight).fold((1, 0), add),
+            Value::Map(entries) => entries
+                .iter()
+                .map(|entry| add((1, entry.key.len()), entry.value.weight()))
+                .fold((1, 0), add),
         }
     }
 }
 
-/// Parses a file. Errors go to `log`; `None` if the text is not YAML.
-pub(crate) fn parse(file: &Arc<str>, text: &str, log: &Log) -> Option<Node> {
+/// Parses the documents of a file; there is at least one. Errors go to `log`; `None` if the text is not YAML.
+pub(crate) fn parse(file: &Arc<str>, text: &str, log: &Log) -> Option<Vec<Node>> {
+    log.spend(&Position::whole_file(Arc::clone(file)), "", 0, text.len())?;
     let mut reader = Reader {
         parser: Parser::new_from_str(text),
         file,
         log,
         anchors: HashMap::new(),
-        copied: 0,
     };
-    match reader.document() {
-        Ok(node) => Some(node),
+    match reader.documents() {
+        Ok(documents) => Some(documents),
         Err(Stopped(at, text)) => {
             log.error(&at, "", text);
             None
@@ -106,30 +149,38 @@ struct Reader<'a> {
     file: &'a Arc<str>,
     log: &'a Log,
     anchors: HashMap<usize, Node>,
-    copied: usize,
 }
 
 /// An error after which the rest of the file cannot be read.
 struct Stopped(Position, String);
 
 impl<'a> Reader<'a> {
-    fn document(&mut self) -> Result<Node, Stopped> {
-        let mut document = Node::new(self.position(1, 0), Value::Null);
-        let mut documents = 0;
+    fn documents(&mut self) -> Result<Vec<Node>, Stopped> {
+        let mut documents = Vec::new();
         while let Some(next) = self.parser.next() {
             let (event, span) = next.map_err(|error| self.syntax(&error))?;
             match event {
-                Event::StreamStart { .. } | Event::StreamEnd { .. } | Event::DocumentEnd { .. } => {
+                Event::StreamStart { .. }
+                | Event::StreamEnd { .. }
+                | Event::DocumentStart { .. }
+                | Event::DocumentEnd { .. } => {}
+                _ if documents.len() == MAX_DOCUMENTS => {
+                    let text =
+                        format!("the file has more than {MAX_DOCUMENTS} documents: join them");
+                    return Err(Stopped(self.at(&span), text));
                 }
-                Event::DocumentStart { .. } => documents += 1,
-                _ if documents > 1 => {
-                    let text = "a second document after ---: write it to a separate file";
-                    return Err(Stopped(self.at(&span), text.to_owned()));
-                }
-                event => document = self.node(event, &span)?,
+                event => documents.push(self.node(event, &span)?),
             }
         }
-        Ok(document)
+        if documents.is_empty() {
+            documents.push(Node::new(self.position(1, 0), Value::Null));
+        }
+        Ok(documents)
+    }
+
+    fn spend(&self, at: &Position, (values, bytes): (usize, usize)) -> Result<(), Stopped> {
+        let spent = self.log.budget.spend(values, bytes);
+        spent.map_err(|text| Stopped(at.clone(), text))
     }
 
     fn next(&mut self) -> Result<(Event<'a>, Span), Stopped> {
@@ -145,6 +196,7 @@ impl<'a> Reader<'a> {
 
     fn node(&mut self, event: Event<'_>, span: &Span) -> Result<Node, Stopped> {
         let at = self.at(span);
+        self.spend(&at, (1, 0))?;
         let (anchor, tag, value) = match event {
             Event::Alias { anchor_id, .. } => return self.copy(anchor_id, at),
             Event::Scalar {
@@ -160,7 +212,7 @@ impl<'a> Reader<'a> {
                     "" | "~" | "null" | "Null" | "NULL" if plain && !is_text => Value::Null,
                     text => Value::Scalar {
                         text: text.to_owned(),
-                        plain,
+                        plain: plain && !is_text,
                     },
                 };
                 (anchor_id, self.change(tag.as_deref(), &at), value)
@@ -186,6 +238,7 @@ impl<'a> Reader<'a> {
                     format!("an anchor has more than {MAX_ANCHOR_DEPTH} levels: use fewer of them");
                 return Err(Stopped(node.at, text));
             }
+            self.spend(&node.at, node.weight())?;
             self.anchors.insert(anchor, node.clone());
         }
         Ok(node)
@@ -195,11 +248,7 @@ impl<'a> Reader<'a> {
         let Some(node) = self.anchors.get(&anchor) else {
             return Err(Stopped(at, "the alias is inside its own anchor".to_owned()));
         };
-        self.copied += node.size();
-        if self.copied > MAX_COPIED {
-            let text = format!("aliases copy more than {MAX_COPIED} values: use fewer of them");
-            return Err(Stopped(at, text));
-        }
+        self.spend(&at, node.weight())?;
         Ok(node.clone())
     }
 
@@ -208,6 +257,7 @@ impl<'a> Reader<'a> {
         loop {
             match self.next()? {
                 (Event::SequenceEnd { .. }, _) => return Ok(items),
+                (_, span) if items.len() == MAX_ENTRIES => return Err(self.too_long(&span)),
                 (event, span) => items.push(self.node(event, &span)?),
             }
         }
@@ -216,10 +266,14 @@ impl<'a> Reader<'a> {
     fn map(&mut self) -> Result<Vec<Entry>, Stopped> {
         let mut entries: Vec<Entry> = Vec::new();
         let mut merged: Vec<Node> = Vec::new();
+        let mut lines: HashMap<String, usize> = HashMap::new();
         loop {
             let (event, span) = self.next()?;
             if matches!(event, Event::MappingEnd { .. }) {
                 break;
+            }
+            if entries.len() == MAX_ENTRIES {
+                return Err(self.too_long(&span));
             }
             let key = self.node(event, &span)?;
             let (event, span) = self.next()?;
@@ -231,6 +285,10 @@ impl<'a> Reader<'a> {
                     return Err(Stopped(key.at, "a key must be a text".to_owned()));
                 }
             };
+            if text.len() > MAX_KEY_BYTES {
+                let text = format!("the key is longer than {MAX_KEY_BYTES} bytes: shorten it");
+                return Err(Stopped(key.at, text));
+            }
             if plain && text == "<<" {
                 if !merged.is_empty() {
                     let text = "the key is given twice in one mapping: write <<: [*one, *other]";
@@ -239,39 +297,45 @@ impl<'a> Reader<'a> {
                 merged.push(value);
                 continue;
             }
-            if let Some(first) = entries.iter().find(|entry| entry.key == text) {
-                let message = format!(
-                    "the key is given twice, first in line {}: remove one of them",
-                    first.at.line
-                );
+            if let Some(first) = lines.get(&text) {
+                let message =
+                    format!("the key is given twice, first in line {first}: remove one of them");
                 self.log.error(&key.at, &text, message);
                 continue;
             }
+            lines.insert(text.clone(), key.at.line);
             entries.push(Entry {
                 at: key.at,
                 key: text,
                 value,
             });
         }
+        let mut keys: HashSet<String> = lines.into_keys().collect();
         for mapping in merged {
-            self.merge(&mut entries, mapping);
+            self.merge(&mut entries, &mut keys, mapping);
         }
         Ok(entries)
     }
 
+    fn too_long(&self, span: &Span) -> Stopped {
+        let text =
+            format!("a list or mapping has more than {MAX_ENTRIES} entries: use fewer of them");
+        Stopped(self.at(span), text)
+    }
+
     /// Adds the entries of other mappings. An entry that exists already wins, and of two others the first one.
-    fn merge(&self, entries: &mut Vec<Entry>, from: Node) {
+    fn merge(&self, entries: &mut Vec<Entry>, keys: &mut HashSet<String>, from: Node) {
         match from.value {
             Value::Map(others) => {
-                for other in others {
-                    if !entries.iter().any(|entry| entry.key == other.key) {
-                        entries.push(other);
-                    }
-                }
+                entries.extend(
+                    others
+                        .into_iter()
+                        .filter(|other| keys.insert(other.key.clone())),
+                );
             }
             Value::List(maps) => {
                 for map in maps {
-                    self.merge(entries, map);
+                    self.merge(entries, keys, map);
                 }
             }
             Value::Null => {}
@@ -332,7 +396,7 @@ mod tests {
         check(
             |last| format!("[*a{last}, *a{last}]"),
             40,
-            "copy more than 100000 values",
+            "more than 300000 keys and values",
         );
         check(|last| format!("[*a{last}]"), 100, "more than 64 levels");
     }

@@ -87,6 +87,7 @@ fn translated(file: &Path) -> String {
         directory: "/project".into(),
         files: files.collect(),
         base: None,
+        env_files: Vec::new(),
         name: Some("app".to_owned()),
         profiles: vec!["active".to_owned()],
         environment: [("HOME", "/home/user"), ("OUTSIDE", "from outside")]

@@ -56,6 +56,18 @@ pub(crate) struct ComposeFlags {
     /// Also deploy the services of this profile; * for all
     #[arg(long, value_name = "NAME", help_heading = "Compose files")]
     pub(crate) profile: Vec<String>,
+    /// File with variables, in place of .env; further ones change the first
+    #[arg(long, value_name = "PATH", help_heading = "Compose files")]
+    pub(crate) env_file: Vec<PathBuf>,
+    /// Name of the stack, in place of STACK
+    #[arg(
+        short = 'p',
+        long,
+        value_name = "NAME",
+        conflicts_with = "name",
+        help_heading = "Compose files"
+    )]
+    pub(crate) project_name: Option<String>,
     /// Name of the stack [default: `name` in the file, or this directory]
     #[arg(value_name = "STACK")]
     pub(crate) name: Option<String>,

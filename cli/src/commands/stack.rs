@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use swarmlet_compose::{NAMESPACE_LABEL, Stack, is_of};
+use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack, is_of};
 use swarmlet_core::model::Service;
 
 use super::{deploy, exec, logs, service};
@@ -20,7 +20,7 @@ use crate::args::{
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
 use crate::remote::Target;
-use files::read;
+use files::Input;
 use name::Prefer;
 
 /// Runs a `stack` command.
@@ -31,12 +31,14 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
     // Mistakes in the files are reported even where no daemon runs.
     let command = match command {
         StackCommand::Config(flags) => {
-            config(&read(&flags)?)?;
+            config(&Input::new(&flags)?.stack(&Deployed::default())?)?;
             return Ok(ExitCode::SUCCESS);
         }
         StackCommand::Deploy(args) => {
-            let stack = read(&args.compose)?;
+            let input = Input::new(&args.compose)?;
+            input.check()?;
             let client = target.connect().await?;
+            let stack = input.stack(&deployed(&client).await?)?;
             return deploy::deploy(stack, &args, &client).await;
         }
         command => command,
@@ -67,6 +69,19 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
 pub(crate) async fn exec(mut args: ExecArgs, prefer: Prefer, client: &Client) -> Result<ExitCode> {
     args.target = name::target(args.target, prefer, client).await;
     exec::run(args, client).await
+}
+
+/// What decides the names of a stack's volumes.
+async fn deployed(client: &Client) -> Result<Deployed> {
+    let volumes = match client.volumes(None).await {
+        Err(ClientError::Unsupported(_)) => Vec::new(),
+        volumes => volumes?,
+    };
+    let services = client.services().await?;
+    Ok(Deployed {
+        services: services.into_iter().map(|service| service.spec).collect(),
+        volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+    })
 }
 
 fn config(stack: &Stack) -> Result<()> {

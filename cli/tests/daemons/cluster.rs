@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
     nodes: usize,
     cluster_port: u16,
     http_port: u16,
-    task_ports: String,
+    pub(crate) task_ports: String,
 }
 
 /// What a command came to.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, wait_until};
 
 #[test]
 fn a_deployment_warns_of_changes_by_hand_and_not_of_changes_of_the_file() {
@@ -48,4 +48,36 @@ fn a_deployment_warns_of_changes_by_hand_and_not_of_changes_of_the_file() {
     cluster.ok(0, &["service", "scale", "-d", "shop_web=2"]);
     let found = warnings(&dry_run);
     assert!(found.concat().contains("undoes --replicas=2"), "{found:?}");
+}
+
+#[test]
+fn flags_of_compose_and_a_published_port_among_the_task_ports() {
+    let mut cluster = Cluster::new(1);
+    let (first, _) = cluster.task_ports.split_once('-').unwrap();
+    let port = first.parse::<u16>().unwrap() + 2;
+    // The four tasks need all other ports.
+    cluster.task_ports = format!("{}-{}", port - 2, port + 2);
+    cluster.init(0);
+    let dir = tempfile::tempdir().unwrap();
+    let [file, env] =
+        ["compose.yaml", "prod.env"].map(|name| dir.path().join(name).display().to_string());
+    let text = "services: {web: {image: whoami, ports: ['$PORT:80'], scale: 4}}";
+    fs::write(&file, text).unwrap();
+    fs::write(&env, format!("PORT={port}")).unwrap();
+    let said = cluster.fails(0, 1, &["stack", "config", &file]);
+    assert!(said.contains("write -c "), "{said}");
+    let line = [
+        "stack",
+        "deploy",
+        "-c",
+        &file,
+        "--env-file",
+        &env,
+        "-p",
+        "shop",
+    ];
+    let said = cluster.ok(0, &line).stdout;
+    assert!(said.contains("shop_web"), "{said}");
+    wait_until("the port answers", || cluster.ask(0, port).map(drop));
+    assert!(cluster.ok(0, &line).stdout.contains("unchanged"));
 }

@@ -1,6 +1,5 @@
-# Refused: the specification cannot clear the image's command. Without a value, the key asks for nothing.
+# An empty entrypoint removes that of the image. An empty command, like none, leaves the image's.
 services:
   a: {image: web, command: []}
   b: {image: web, entrypoint: ""}
-  c: {image: web, command: }
-  d: {image: web, command: "sh -c 'a"}
+  c: {image: web, command: , entrypoint: []}

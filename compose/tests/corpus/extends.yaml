@@ -1,4 +1,5 @@
-# `extends` and `include` are refused with advice.
-include: [other.yaml]
+# `extends` and `include` read other files, whose paths are relative to their own directory.
+include: [parts/included.yaml]
 services:
-  a: {image: web, extends: {service: b, file: other.yaml}}
+  a: {extends: {service: base, file: parts/base.yaml}, environment: {B: own}}
+  b: {extends: a, volumes: !reset []}

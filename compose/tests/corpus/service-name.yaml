@@ -1,3 +1,6 @@
-# Refused: a dot cannot be part of a service's name.
+# Dots become dashes in the cluster. Containers use the name in the file.
 services:
-  a.b: {image: web}
+  a.b: {image: web, networks: [my.net]}
+  c: {image: web, depends_on: [a.b], networks: [my.net]}
+networks:
+  my.net:

@@ -1,4 +1,5 @@
-# Refused: a second document.
+# Documents of one file are merged like files.
 services: {a: {image: web}}
 ---
-services: {b: {image: web}}
+services: {a: {user: nginx}}
+---

@@ -1,12 +1,13 @@
 //! Reads the Compose files of a stack from this machine.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
-use swarmlet_compose::{Found, Source, Stack, stack};
+use anyhow::{Context, Result, bail};
+use swarmlet_compose::{Deployed, Found, Source, Stack};
 
 use crate::args::ComposeFlags;
 
@@ -17,7 +18,7 @@ const MAX_FILE: u64 = 16 << 20;
 pub(super) fn look(path: &Path) -> io::Result<Found> {
     let metadata = std::fs::metadata(path)?;
     if metadata.is_dir() {
-        if is_loop(path)? {
+        if is_loop(path, &metadata) {
             return Err(io::Error::other("it leads back to a directory above it"));
         }
         let entries = std::fs::read_dir(path)?;
@@ -33,7 +34,7 @@ pub(super) fn look(path: &Path) -> io::Result<Found> {
         return Err(io::Error::other("it is neither a file nor a directory"));
     }
     if metadata.len() > MAX_FILE {
-        return Err(io::ErrorKind::FileTooLarge.into());
+        return Err(too_large());
     }
     Ok(Found::File {
         content: std::fs::read(path)?,
@@ -42,13 +43,16 @@ pub(super) fn look(path: &Path) -> io::Result<Found> {
 }
 
 /// Whether a directory is a link to one that contains it, and thus has no end.
-fn is_loop(path: &Path) -> io::Result<bool> {
-    if !path.is_symlink() {
-        return Ok(false);
-    }
-    let target = path.canonicalize()?;
+fn is_loop(path: &Path, target: &std::fs::Metadata) -> bool {
+    let is_target =
+        |found: std::fs::Metadata| (found.dev(), found.ino()) == (target.dev(), target.ino());
     let mut above = path.ancestors().skip(1);
-    Ok(above.any(|path| path.canonicalize().is_ok_and(|path| path == target)))
+    path.is_symlink() && above.any(|path| std::fs::metadata(path).is_ok_and(is_target))
+}
+
+fn too_large() -> io::Error {
+    let text = format!("it is larger than {} MiB", MAX_FILE >> 20);
+    io::Error::new(io::ErrorKind::FileTooLarge, text)
 }
 
 /// Whether a path is a pipe, as in `-c <(COMMAND)`.
@@ -56,37 +60,78 @@ fn is_pipe(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo())
 }
 
-/// Reads the Compose files and prints their warnings.
-pub(super) fn read(flags: &ComposeFlags) -> Result<Stack> {
-    let directory = std::env::current_dir().context("cannot find the current directory")?;
-    // A pipe, as in `-c <(COMMAND)`, is in no directory of the user.
-    let is_piped = flags.files.first().is_some_and(|path| is_pipe(path));
-    let source = Source {
-        base: is_piped.then(|| directory.clone()),
-        directory,
-        files: flags.files.clone(),
-        name: flags.name.clone(),
-        profiles: flags.profile.clone(),
-        environment: environment(),
-    };
-    let stdin = source.directory.join("-");
-    let stack = stack(&source, &|path| {
-        if path == stdin {
-            let mut content = Vec::new();
-            io::stdin().read_to_end(&mut content)?;
-            return Ok(content.into());
+/// The files that the user has named.
+pub(super) struct Input {
+    source: Source,
+    /// The contents of standard input and of pipes, which can be read only once.
+    piped: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
+}
+
+impl Input {
+    pub(super) fn new(flags: &ComposeFlags) -> Result<Self> {
+        let is_file = |name: &&String| {
+            name.contains('/') || name.ends_with(".yaml") || name.ends_with(".yml")
+        };
+        if let Some(file) = flags.name.as_ref().filter(is_file) {
+            bail!("{file} is not the name of a stack: write -c {file} to name a Compose file");
         }
-        // Pipes below a directory of the stack have no content.
-        let mut files = source.files.iter();
-        if files.any(|file| source.directory.join(file) == path) && is_pipe(path) {
-            return Ok(std::fs::read(path)?.into());
-        }
-        look(path)
-    })?;
-    for warning in &stack.warnings {
-        eprintln!("warning: {warning}");
+        let directory = std::env::current_dir().context("cannot find the current directory")?;
+        // A pipe, as in `-c <(COMMAND)`, is in no directory of the user.
+        let is_piped = flags.files.first().is_some_and(|path| is_pipe(path));
+        let source = Source {
+            base: is_piped.then(|| directory.clone()),
+            directory,
+            files: flags.files.clone(),
+            env_files: flags.env_file.clone(),
+            name: flags.name.clone().or(flags.project_name.clone()),
+            profiles: flags.profile.clone(),
+            environment: environment(),
+        };
+        Ok(Self {
+            source,
+            piped: RefCell::default(),
+        })
     }
-    Ok(stack)
+
+    /// Reports the mistakes that need no cluster to be found.
+    pub(super) fn check(&self) -> Result<()> {
+        Ok(swarmlet_compose::check(&self.source, &|path| {
+            self.read(path)
+        })?)
+    }
+
+    /// Translates the files and prints their warnings.
+    pub(super) fn stack(&self, deployed: &Deployed) -> Result<Stack> {
+        let stack = swarmlet_compose::stack_in(deployed, &self.source, &|path| self.read(path))?;
+        for warning in &stack.warnings {
+            eprintln!("warning: {warning}");
+        }
+        Ok(stack)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Found> {
+        if let Some(content) = self.piped.borrow().get(path) {
+            return Ok(content.clone().into());
+        }
+        let source = &self.source;
+        let mut named = source.files.iter().chain(&source.env_files);
+        let pipe: Box<dyn Read> = if path == source.directory.join("-") {
+            Box::new(io::stdin())
+        } else if named.any(|file| source.directory.join(file) == path) && is_pipe(path) {
+            Box::new(std::fs::File::open(path)?)
+        } else {
+            // Pipes below a directory of the stack have no content.
+            return look(path);
+        };
+        let mut content = Vec::new();
+        if pipe.take(MAX_FILE + 1).read_to_end(&mut content)? as u64 > MAX_FILE {
+            return Err(too_large());
+        }
+        self.piped
+            .borrow_mut()
+            .insert(path.to_owned(), content.clone());
+        Ok(content.into())
+    }
 }
 
 /// The variables of this process that are valid text.

@@ -1,0 +1,103 @@
+//! Notes for the plan about services that are valid, but may not work as they do under Compose.
+
+use std::collections::BTreeMap;
+
+use swarmlet_core::model::{ContainerSpec, FileReference, FileSpec};
+
+use crate::item::Item;
+
+/// Paths that every Linux host with an engine has, or that a directory could not replace.
+const OF_EVERY_HOST: [&str; 12] = [
+    "",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/lib/modules",
+    "/run",
+    "/run/docker.sock",
+    "/tmp",
+    "/var/lib/docker",
+    "/var/lib/docker/containers",
+    "/var/log",
+    "/var/run",
+    "/var/run/docker.sock",
+];
+
+/// Notes a path that the hosts must have. Whether the user's machine has it says nothing about them.
+pub(crate) fn host_path(path: &str, item: &Item<'_>) {
+    let is_of_kernel = matches!(path.split('/').nth(1), Some("dev" | "proc" | "sys"));
+    if !is_of_kernel && !OF_EVERY_HOST.contains(&path.trim_end_matches('/')) {
+        item.note(format!(
+            "{path} must exist on the host of each task, or the task fails: create it there, or write the mount in \
+             the long form with bind: {{create_host_path: true}}"
+        ));
+    }
+}
+
+/// Notes what a service's container will miss. `configs` are those that the stack creates, by their names.
+pub(crate) fn container(
+    service: &Item<'_>,
+    container: &ContainerSpec,
+    configs: &BTreeMap<&str, &FileSpec>,
+) {
+    if let Some(image) = service.entry("image")
+        && uses_docker_provider(container, configs)
+    {
+        image.note(
+            "Traefik's Docker provider sees only the containers of one host: use --providers.swarm, the constraint \
+             node.role == manager, and deploy.labels for the labels of the other services",
+        );
+    }
+    let user = container.settings.user.as_deref().unwrap_or_default();
+    for (kind, file) in container.files() {
+        if let Some(field) = service.entry(&format!("{kind}s"))
+            && !may_read(user, file)
+        {
+            field.note(format!(
+                "user {user} may be unable to read {kind} {}, which has the owner {}:{} and the mode {:04o}: set uid \
+                 to the number of the user, or remove mode",
+                file.target, file.uid, file.gid, file.mode
+            ));
+        }
+    }
+}
+
+fn uses_docker_provider(container: &ContainerSpec, configs: &BTreeMap<&str, &FileSpec>) -> bool {
+    let name = container.image.rsplit('/').next().unwrap_or_default();
+    if name.split([':', '@']).next() != Some("traefik") {
+        return false;
+    }
+    let files = container.configs.iter();
+    let files = files.filter_map(|file| configs.get(file.name.as_str()));
+    let files = files.map(|file| String::from_utf8_lossy(&file.content.0).into_owned());
+    let words = [&container.entrypoint, &container.args, &container.env];
+    let texts = words.into_iter().flatten().cloned().chain(files);
+    let texts: Vec<String> = texts.map(|text| text.to_ascii_lowercase()).collect();
+    let lines = || {
+        let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
+        lines.filter(|line| !line.starts_with('#') && !line.ends_with("false"))
+    };
+    let has = |parts: &[&str]| lines().any(|line| parts.iter().any(|part| line.contains(part)));
+    let is_key = |key: &str| lines().any(|line| line.starts_with(key));
+    (has(&["providers.docker", "providers_docker"]) || is_key("docker:"))
+        && !has(&["providers.swarm", "providers_swarm", "swarmmode"])
+        && !is_key("swarm:")
+}
+
+/// Whether `USER[:GROUP]` is known to have access. Only the image knows the numbers of names, and its own user.
+fn may_read(user: &str, file: &FileReference) -> bool {
+    let (user, group) = user.split_once(':').unwrap_or((user, ""));
+    let group = if group == "root" { "0" } else { group };
+    if matches!(user, "" | "0" | "root") {
+        return true;
+    }
+    // An owner or a group other than root was probably chosen to fit a name.
+    let is = |name: &str, id: u32| name.parse().map_or(id != 0, |number: u32| number == id);
+    let bit = if is(user, file.uid) {
+        0o400
+    } else if is(group, file.gid) {
+        0o044
+    } else {
+        0o004
+    };
+    file.mode & bit != 0
+}

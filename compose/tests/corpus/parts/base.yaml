@@ -1,0 +1,2 @@
+services:
+  base: {image: web, environment: [A=base, B=base], volumes: ["./uploads:/uploads"]}
