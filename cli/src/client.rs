@@ -22,6 +22,7 @@ use swarmlet_proto::v1::local_balancer_client::LocalBalancerClient;
 use swarmlet_proto::v1::local_client::LocalClient;
 use swarmlet_proto::v1::logs_client::LogsClient;
 use swarmlet_proto::v1::notifications_client::NotificationsClient;
+use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -164,6 +165,11 @@ impl Client {
     /// Client for commands in containers.
     pub(crate) fn exec(&self) -> ExecClient<Channel> {
         ExecClient::new(self.channel.clone())
+    }
+
+    /// Client for backups, restores and moves of volumes.
+    pub(crate) fn volume_data(&self) -> VolumeDataClient<Channel> {
+        VolumeDataClient::new(self.channel.clone())
     }
 
     /// Client for the logs of containers.

@@ -32,6 +32,7 @@ mod top;
 mod topics;
 mod update;
 mod volume;
+mod volume_data;
 mod wait;
 
 use std::path::PathBuf;
@@ -74,6 +75,9 @@ pub(crate) use stack::{
 pub(crate) use top::TopArgs;
 pub(crate) use update::{ServiceRollbackArgs, ServiceUpdateArgs};
 pub(crate) use volume::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
+pub(crate) use volume_data::{
+    StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
+};
 pub(crate) use wait::WaitFlags;
 
 /// Run containers on a cluster of Linux hosts.

@@ -17,6 +17,8 @@ pub(crate) enum VolumeCommand {
     /// The data is not deleted. It stays on its node, as a volume of the container engine.
     #[command(visible_alias = "remove")]
     Rm(VolumeRmArgs),
+    #[command(flatten)]
+    Data(super::VolumeDataCommand),
 }
 
 /// `volume ls`.

@@ -31,6 +31,7 @@ mod tasks;
 pub(crate) mod up;
 mod update;
 pub(crate) mod volume;
+mod volume_data;
 
 use std::fmt::Display;
 

@@ -17,6 +17,7 @@ pub(crate) async fn run(command: VolumeCommand, client: &Client) -> Result<()> {
         VolumeCommand::Ls(args) => ls(&args, client).await,
         VolumeCommand::Inspect(args) => inspect(&args, client).await,
         VolumeCommand::Rm(args) => rm(&args, client).await,
+        VolumeCommand::Data(command) => super::volume_data::run(command, client).await,
     }
 }
 

@@ -46,6 +46,10 @@
 //! half renamed, and the tasks can run nowhere else. The hold then lasts until the node answers or is removed.
 
 mod plan;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

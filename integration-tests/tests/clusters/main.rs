@@ -23,3 +23,4 @@ mod stacks;
 mod swarm;
 mod updates;
 mod upgrade;
+mod volume_data;

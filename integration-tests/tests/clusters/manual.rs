@@ -57,6 +57,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `aws::moto` tries the policies that it installs"),
     ),
     (
+        "docs/volume-backups.md",
+        DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
+    ),
+    (
         "docs/reference.md",
         DoesNotRun("begins with tables: `network::firewalls` opens its ports in ufw and firewalld"),
     ),

@@ -5,6 +5,7 @@
 //! machine affects both equally. The results come from the engines and from the replies to
 //! commands, not from the systems' own reports. See [`story`] for the measurements.
 
+mod moves;
 mod report;
 mod rest;
 mod story;
@@ -27,6 +28,9 @@ struct Options {
     /// Rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Instead, compare the move of a volume with `tar | tar`, and write moves.md. The volume has so many files of 20 kB.
+    #[arg(long, value_name = "FILES", num_args = 0..=1, default_missing_value = "100000")]
+    moves: Option<usize>,
     /// Where cluster.md, cluster.svg and cluster.csv go.
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
@@ -36,6 +40,14 @@ fn main() -> Result<()> {
     let options = Options::parse();
     let machine = Machine::look()?;
     let hosts = Hosts::start(3, &Image::whoami()?)?;
+    if let Some(files) = options.moves {
+        let text = moves::measure(&hosts, files, options.rounds)?;
+        let file = options.out.join("moves.md");
+        fs::create_dir_all(&options.out)?;
+        fs::write(&file, format!("{text}\n{}\n", machine.describe()?))?;
+        eprintln!("{} written", file.display());
+        return Ok(());
+    }
     let version = hosts[0].docker(&["version", "--format", "{{.Server.Version}}"])?;
     let version = version.success()?.trim().to_owned();
     let mut results = report::Results::default();

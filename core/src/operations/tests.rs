@@ -1,0 +1,221 @@
+use super::*;
+use crate::model::{Availability, OperationId, ServiceSpec, TaskState};
+use crate::testing::{World, node_id, service_id, spec, volume};
+
+pub(super) fn with_volumes(name: &str, volumes: &[&str]) -> ServiceSpec {
+    let mut spec = spec(name, 1);
+    let mount = |name: &&str| {
+        let mut mount = volume(name);
+        mount.target = format!("/{name}");
+        mount
+    };
+    spec.task.containers[0].mounts = volumes.iter().map(mount).collect();
+    spec
+}
+
+/// Three nodes, of which the first runs `db` with the volumes `data` and `wal`.
+pub(super) fn world(edit: impl FnOnce(&mut ServiceSpec)) -> World {
+    let mut world = World::new(1);
+    let mut db = with_volumes("db", &["data", "wal"]);
+    edit(&mut db);
+    world.create(1, db);
+    world.settle();
+    world.run_all();
+    for number in [2, 3] {
+        let node = Box::new(crate::testing::node(number));
+        world.ok(Command::AddNode { node });
+    }
+    world
+}
+
+fn moving(world: &World, to: u8) -> Result<Option<Plan>, Refused> {
+    plan_move(
+        &world.state,
+        "data",
+        world.state.node(&node_id(to)).unwrap(),
+    )
+}
+
+fn begin(world: &mut World, plan: Plan) -> Operation {
+    let operation = plan.operation(OperationId::from_random(1), Duration::from_secs(60));
+    world.ok(Command::BeginOperation(Box::new(operation.clone())));
+    operation
+}
+
+fn take(world: &mut World, operation: &Operation, action: Action) -> bool {
+    let mut step = operation.step(action);
+    let identity = |name: &String| (name.clone(), "new".to_owned());
+    step.identities = operation.volumes.iter().map(identity).collect();
+    world.try_one(Command::StepOperation(step)).is_ok()
+}
+
+/// Lets the leader decide, and the agents stop and start what they are told to.
+fn settle(world: &mut World) {
+    for _ in 0..3 {
+        world.propose(advance(&world.state, world.now));
+        world.settle();
+        let tasks = world.state.tasks();
+        let stopping = tasks.filter(|it| it.is_live() && it.desired > TaskState::Running);
+        for id in stopping.map(|it| it.id.clone()).collect::<Vec<_>>() {
+            world.report(&id, TaskState::Shutdown);
+        }
+        world.run_all();
+    }
+}
+
+fn now<'a>(world: &'a World, operation: &Operation) -> (Phase, &'a str) {
+    let found = world.state.operation(&operation.id).unwrap();
+    (found.phase, &found.error)
+}
+
+fn owners(world: &World) -> Vec<&str> {
+    let volumes = world.state.volumes();
+    volumes.map(|volume| volume.hostname.as_str()).collect()
+}
+
+#[test]
+fn a_move_holds_the_task_and_changes_both_owners_at_once() {
+    let mut world = world(|_| {});
+    let plan = moving(&world, 2).unwrap().unwrap();
+    assert_eq!(plan.volumes, ["data", "wal"]);
+    let operation = begin(&mut world, plan);
+    settle(&mut world);
+    assert_eq!(world.lines(), ["db.1 n1 running/running"]);
+    assert!(!take(&mut world, &operation, Action::Install));
+    assert!(take(&mut world, &operation, Action::Hold));
+    assert!(!take(&mut world, &operation, Action::Confirm), "it runs");
+    settle(&mut world);
+    assert_eq!(now(&world, &operation).0, Phase::Stopped);
+    let waiting = world.members().remove(0);
+    let reason = "waits for the move of volumes data and wal";
+    assert_eq!(waiting.status.error.as_deref(), Some(reason));
+    assert_eq!((waiting.restart.failures, waiting.restart.attempts), (0, 0));
+    let late = Command::AssignTask {
+        id: waiting.id,
+        expected: waiting.version,
+        node: node_id(1),
+    };
+    world.refusal(late);
+    let name = "wal".to_owned();
+    let refusal = world.refusal(Command::RemoveVolume { name });
+    assert!(refusal.starts_with("a move of volume wal is in progress"));
+    assert!(take(&mut world, &operation, Action::Install));
+    assert!(!take(&mut world, &operation, Action::Abort));
+    assert_eq!(owners(&world), ["n1", "n1"]);
+    assert!(take(&mut world, &operation, Action::Succeed));
+    assert_eq!(owners(&world), ["n2", "n2"]);
+    assert_eq!(moving(&world, 2), Ok(None));
+    let left: Vec<Errand> = errands(&world.state).map(|it| it.2).collect();
+    assert_eq!(left, [Errand::Tidy]);
+}
+
+#[test]
+fn tasks_start_again_without_the_driver() {
+    let silent = "the manager that copied the data was silent for 15 s";
+    let slow = "the tasks were held for 60 s: allow more time with --max-stop";
+    for (renewals, expected) in [(0, silent), (5, slow)] {
+        let mut world = world(|_| {});
+        let plan = plan_backup(&world.state, "data").unwrap();
+        let operation = begin(&mut world, plan);
+        assert!(take(&mut world, &operation, Action::Hold));
+        for _ in 0..renewals {
+            settle(&mut world);
+            world.pass(Duration::from_secs(10));
+            assert!(take(&mut world, &operation, Action::Renew));
+        }
+        settle(&mut world);
+        assert_eq!(now(&world, &operation).0, Phase::Stopped);
+        world.now = crate::next_deadline(&world.state, world.now).unwrap();
+        settle(&mut world);
+        assert_eq!(now(&world, &operation), (Phase::Failed, expected));
+        assert_eq!(world.members()[0].status.state, TaskState::Running);
+        assert!(!take(&mut world, &operation, Action::Succeed));
+        world.pass(KEPT_FOR);
+        settle(&mut world);
+        assert_eq!(world.state.operations().count(), 0);
+    }
+}
+
+#[test]
+fn only_an_owner_is_awaited_during_an_installation() {
+    for (target, expected) in [(2, Phase::Failed), (1, Phase::Installing)] {
+        let mut world = world(|db| db.task.containers[0].mounts.truncate(1));
+        let plan = plan_restore(&world.state, "data", world.state.node(&node_id(target)));
+        let operation = begin(&mut world, plan.unwrap());
+        assert!(take(&mut world, &operation, Action::Hold));
+        settle(&mut world);
+        assert!(take(&mut world, &operation, Action::Install));
+        world.node_is(target, NodeState::Down);
+        world.pass(2 * INSTALL_WITHIN);
+        settle(&mut world);
+        assert_eq!(now(&world, &operation).0, expected);
+        assert_eq!(errands(&world.state).count(), 0);
+        world.node_is(target, NodeState::Ready);
+        let next = errands(&world.state).next().unwrap().2;
+        assert_eq!(
+            next,
+            [Errand::Install, Errand::Undo][usize::from(target) - 1]
+        );
+        assert_eq!(owners(&world), ["n1"]);
+    }
+}
+
+#[test]
+fn a_move_is_refused_unless_the_target_can_run_all_services() {
+    let refusal = |world: &World| moving(world, 2).unwrap_err().to_string();
+    let mut world = world(|_| {});
+    let mut reader = with_volumes("reader", &["wal"]);
+    let constraint = "node.hostname==n1".parse().unwrap();
+    reader.task.placement.constraints.push(constraint);
+    world.create(2, reader);
+    world.scale(2, 0);
+    assert!(refusal(&world).starts_with("n2 cannot run service reader"));
+    world.ok(Command::RemoveService { id: service_id(2) });
+    assert!(moving(&world, 2).is_ok());
+    world.availability(2, Availability::Drain);
+    assert!(refusal(&world).contains("(not available for new tasks)"));
+    world.node_is(1, NodeState::Down);
+    assert!(refusal(&world).starts_with("volume data is on n1, which is not ready"));
+}
+
+#[test]
+fn a_restore_keeps_volumes_together_that_can_be_reached() {
+    let target = |world: &World, name: &str, node: Option<u8>| {
+        let node = node.map(|number| world.state.node(&node_id(number)).unwrap());
+        match plan_restore(&world.state, name, node) {
+            Ok(plan) => hostname(&world.state, &plan.target.unwrap()),
+            Err(refused) => refused.to_string(),
+        }
+    };
+    let mut world = world(|_| {});
+    assert_eq!(target(&world, "data", None), "n1");
+    assert_eq!(target(&world, "new", None), "n2");
+    assert!(target(&world, "data", Some(3)).ends_with("`swarmlet volume move wal n3`"));
+    world.node_is(1, NodeState::Down);
+    let plan = plan_restore(&world.state, "data", world.state.node(&node_id(3)));
+    let operation = begin(&mut world, plan.unwrap());
+    for action in [Action::Hold, Action::Install, Action::Succeed] {
+        assert!(take(&mut world, &operation, action), "{action:?}");
+        settle(&mut world);
+    }
+    assert_eq!(owners(&world), ["n3", "n1"]);
+    assert_eq!(target(&world, "wal", None), "n3");
+}
+
+#[test]
+fn a_volume_has_one_operation_and_none_starts_empty_during_its_restore() {
+    let mut world = World::new(2);
+    let plan = plan_restore(&world.state, "data", None).unwrap();
+    let operation = begin(&mut world, plan.clone());
+    world.ok(Command::BeginOperation(Box::new(operation.clone())));
+    let second = plan.operation(OperationId::from_random(2), Operation::MAX_STOP);
+    let second = Command::BeginOperation(Box::new(second));
+    assert!(world.refusal(second.clone()).contains("is in progress"));
+    world.create(1, with_volumes("db", &["data"]));
+    settle(&mut world);
+    assert_eq!(world.lines(), ["db.1 - running/pending"]);
+    assert!(take(&mut world, &operation, Action::Abort));
+    assert!(world.refusal(second.clone()).contains("still cleaning up"));
+    assert!(take(&mut world, &operation, Action::Tidy));
+    world.ok(second);
+}
