@@ -16,13 +16,14 @@ mod order;
 mod receive;
 mod rewind;
 mod serve;
+mod volumes;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{NodeDescription, Role, Version};
+use swarmlet_core::model::{NodeDescription, Role, Version, VolumeRemoval};
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::{IdentityStore, channel};
@@ -39,6 +40,7 @@ pub(crate) use self::farewell::Farewell;
 use self::link::{Link, SessionError};
 use self::order::{BACKOFF, jittered, order};
 use self::serve::{send_cpu, send_heartbeats};
+use self::volumes::send_volumes;
 use crate::bulk::Carrier;
 use crate::cause::chain;
 use crate::connection::Connection;
@@ -93,6 +95,8 @@ pub(crate) struct Session {
     pub(crate) views: Views,
     /// What the managers report about the other nodes.
     pub(crate) told: watch::Sender<Told>,
+    /// The volumes that the manager of this session wants removed.
+    pub(crate) removals: watch::Sender<Vec<VolumeRemoval>>,
     /// Sends logs to managers that request them.
     pub(crate) publisher: Publisher,
     pub(crate) executor: Executor,
@@ -228,7 +232,15 @@ impl Session {
                 let farewell = self.farewell.wanted.clone();
                 let measuring =
                     send_cpu(&link, self.runtime.kind(), self.statuses.clone(), &farewell);
+                self.removals.send_replace(Vec::new());
+                let listing = send_volumes(
+                    &link,
+                    self.runtime.clone(),
+                    self.removals.subscribe(),
+                    &farewell,
+                );
                 tokio::select! {
+                    ended = listing => ended,
                     ended = self.serve(&link, inbound) => ended,
                     ended = describing => ended,
                     ended = measuring => ended,

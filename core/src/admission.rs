@@ -41,7 +41,7 @@ pub fn service(
     if before.map(limit) != Some(limit(spec)) {
         cpu_limit(state, limit(spec))?;
     }
-    Ok(())
+    crate::volumes::check_drivers(state, before, spec)
 }
 
 /// Refuses a number of replicas that is too large for a cluster of this size, before any task is created. `spec_bytes` is

@@ -294,6 +294,10 @@ pub fn all(state: &State) -> Vec<NodeProblem> {
 /// Whether a disk is full, or so nearly full that something is about to fail.
 #[must_use]
 pub fn is_full(disk: &DiskSpace) -> bool {
+    if disk.user == DiskUser::Mount {
+        // Such a disk may have any size, and only its share says how fast it has filled.
+        return disk.free_bytes < disk.total_bytes / 20;
+    }
     let enough = (disk.total_bytes / 20).min(DISK_FREE_BYTES);
     disk.free_bytes < enough.max(DISK_FLOOR_BYTES)
 }

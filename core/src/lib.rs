@@ -16,6 +16,7 @@
 //!   them.
 //! - [`scheduler`] chooses a node for each task. Its `dependencies` holds back new specifications until other services
 //!   are ready.
+//! - [`volumes`] decides where the data of a volume is.
 //! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
 //! - [`drain`] decides when a task may stop.
 //! - [`operations`] decides the phases of backups, restores and moves of volumes.
@@ -108,5 +109,6 @@ pub mod state;
 #[cfg(test)]
 mod testing;
 pub mod verdict;
+pub mod volumes;
 
 pub use deadline::next_deadline;

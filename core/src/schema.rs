@@ -14,8 +14,8 @@ use std::fmt;
 
 use crate::command::Command;
 use crate::model::{
-    Cluster, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins, ProblemKind,
-    ServiceSpec, Setting, TaskStatus,
+    Cluster, DiskUser, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins,
+    ProblemKind, ServiceSpec, Setting, TaskStatus,
 };
 use crate::state::State;
 
@@ -93,6 +93,19 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
     },
     ORIGINS,
+    Feature {
+        name: "reports of full disks under mounts",
+        schema: 2,
+        is_used: |asked| {
+            matches!(
+                asked,
+                Asked::Problem(ProblemKind::Disk {
+                    user: DiskUser::Mount,
+                    ..
+                })
+            )
+        },
+    },
     Feature {
         name: "reports of volumes",
         schema: 2,

@@ -11,7 +11,8 @@ use std::time::Instant;
 use prost::Message;
 use swarmlet_core::diagnosis::Observation;
 use swarmlet_core::model::{
-    ContainerStatus, NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp, cut,
+    ContainerStatus, NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp,
+    VolumeList, cut,
 };
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::{LenientReader, Malformed};
@@ -41,6 +42,8 @@ pub(crate) struct NodeReport {
     pub(crate) table: Option<TableReport>,
     /// What the node observes about itself and the other nodes.
     pub(crate) observation: Option<Seen>,
+    /// The node's volumes, if they differ from the state.
+    pub(crate) volumes: Option<VolumeList>,
     /// How many milliseconds the node's clock is ahead. Measured against the clock of the manager that received the
     /// heartbeat; the leader converts it to its own clock.
     pub(crate) clock_ahead_ms: Option<i64>,
@@ -111,6 +114,9 @@ impl NodeReport {
         }
         if later.observation.is_some() {
             self.observation = later.observation;
+        }
+        if later.volumes.is_some() {
+            self.volumes = later.volumes;
         }
         if later.clock_ahead_ms.is_some() {
             self.clock_ahead_ms = later.clock_ahead_ms;
@@ -213,6 +219,13 @@ pub(crate) fn observation(reader: &LenientReader, observation: v1::Observation) 
     seen
 }
 
+/// Decodes a node's volumes, up to the limits.
+pub(crate) fn volumes(reader: &LenientReader, list: v1::VolumeList) -> Option<VolumeList> {
+    reader
+        .keep(VolumeList::try_from(list))
+        .map(VolumeList::bounded)
+}
+
 /// Decodes the progress of a node's balancer.
 pub(crate) fn table(reader: &LenientReader, report: v1::TableReport) -> TableReport {
     let draining = report.draining.into_iter().filter_map(|endpoint| {
@@ -282,6 +295,10 @@ pub(crate) fn encode(batch: &Batch, now: Timestamp) -> v1::ReportRequest {
                 .observation
                 .as_ref()
                 .map(|seen| v1::Observation::from(&seen.by(Instant::now())).encode_to_vec()),
+            volumes: report
+                .volumes
+                .as_ref()
+                .map(|list| v1::VolumeList::from(list).encode_to_vec()),
             clock_ahead_ms: report.clock_ahead_ms,
             leaving: report.leaving,
             speaker: report.speaker.map(Into::into),
@@ -332,6 +349,8 @@ pub(crate) fn decode(
             .observation
             .and_then(|bytes| message(reader, &bytes))
             .map(|read| Seen::now(reader.observation(read)));
+        let list = encoded.volumes.and_then(|bytes| message(reader, &bytes));
+        report.volumes = list.and_then(|read| volumes(reader, read));
         report.host = encoded.host;
         report.cpu = encoded.cpu;
         // The sender measured against its own clock.

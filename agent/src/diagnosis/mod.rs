@@ -11,6 +11,7 @@
 //! and on the node itself while there is no session.
 
 mod host;
+mod mounts;
 mod probe;
 mod targets;
 
@@ -150,6 +151,7 @@ impl Watcher {
 
     pub(crate) async fn run(self, stop: CancellationToken) {
         let host = Host::start(self.runtime.clone(), self.watched.clone(), stop.clone());
+        let mounts = mounts::start(self.runtime.clone(), self.own.node.clone(), stop.clone());
         let (results, mut finished) = mpsc::channel(RESULTS);
         let mut targets = Targets::default();
         let mut tick = tokio::time::interval(TICK);
@@ -170,7 +172,9 @@ impl Watcher {
             for target in targets.due(now) {
                 probe::begin(target, results.clone());
             }
-            self.publish(&targets, host.borrow().clone(), now);
+            let mut seen = host.borrow().clone();
+            seen.disks.extend_from_slice(&mounts.borrow());
+            self.publish(&targets, seen, now);
         }
     }
 

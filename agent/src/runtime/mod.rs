@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::exec::{ExecCommand, Execution};
 use self::log::{LogLine, LogQuery};
 pub use self::open::open;
-use self::volume::{HostVolume, HostVolumes};
+use self::volume::{HostVolume, HostVolumes, WrittenMount};
 
 /// Runs one container per task.
 ///
@@ -167,6 +167,14 @@ pub trait Runtime: Send + Sync {
         &'a self,
         _name: &'a str,
     ) -> BoxFuture<'a, Result<Vec<String>, RuntimeError>> {
+        Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Returns the mounts to which the tasks of a node write, or wrote in the last minutes.
+    fn written_mounts<'a>(
+        &'a self,
+        _node: &'a NodeId,
+    ) -> BoxFuture<'a, Result<Vec<WrittenMount>, RuntimeError>> {
         Box::pin(std::future::ready(volume::unsupported()))
     }
 

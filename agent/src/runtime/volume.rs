@@ -28,6 +28,15 @@ pub struct HostVolumes {
     pub is_partial: bool,
 }
 
+/// A named volume or a path of the host to which a task writes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WrittenMount {
+    /// The name of the volume, or the path.
+    pub source: String,
+    /// Where the host has it.
+    pub path: PathBuf,
+}
+
 /// The answer of a runtime without volumes.
 pub(super) fn unsupported<T>() -> Result<T, RuntimeError> {
     Err(RuntimeError::Rejected(

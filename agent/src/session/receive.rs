@@ -31,6 +31,10 @@ impl Session {
                 let problems = self.reader.list("problems", list.problems);
                 self.told.send_modify(|told| told.problems = problems);
             }
+            Some(Kind::VolumeRemovals(list)) => {
+                self.removals
+                    .send_replace(self.reader.list("removals", list.removals));
+            }
             Some(Kind::Spec(spec)) => {
                 self.connected.send_modify(|connection| {
                     connection.spec = self.reader.node_spec(spec, connection.spec.as_ref());

@@ -49,6 +49,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("config rm", "site"),
     ("volume ls", "--filter node=host2"),
     ("volume inspect", "shop_data"),
+    ("volume use", "shop_data host2"),
     ("volume rm", "shop_data"),
     ("volume backup", "shop_data shop.backup"),
     ("volume restore", "--node host2 shop_data shop.backup"),

@@ -24,6 +24,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
+use super::copies::{Purpose, require_external};
 use super::{plan, warn};
 use crate::args::{StackDeployArgs, WaitFlags};
 use crate::client::{Client, ClientError, call, repeat};
@@ -57,9 +58,11 @@ pub(super) async fn deploy(
 ) -> Result<ExitCode> {
     let changes = Changes::find(&stack, args, client).await?;
     if args.plan.dry_run {
+        require_external(&stack, Purpose::Plan, client).await?;
         let all = changes.all(changes.files.planned()).collect();
         return plan::show_stack(Some(stack.name.clone()), all, &args.plan, client).await;
     }
+    require_external(&stack, Purpose::Deployment, client).await?;
     let id = new_id()?;
     match send(&id, &stack.name, &changes, args, client).await {
         Err(ClientError::Unsupported(_)) => return one_by_one::deploy(changes, args, client).await,

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use swarmlet_core::model::Role;
 use swarmlet_proto::v1;
 
+use super::copies::{self, Rest};
 use super::up::facts::Facts;
 use super::up::{distinct, report};
 use crate::args::DownArgs;
@@ -69,6 +70,9 @@ pub(crate) async fn run(args: DownArgs, target: &Target) -> Result<ExitCode> {
     };
     if !found.is_empty() {
         print(&plan(&found, &rest))?;
+        if let Some(client) = &client {
+            warn_of_data(&found, &rest, client).await?;
+        }
         if !args.yes && !confirmed()? {
             eprintln!("Nothing was changed.");
             return Ok(ExitCode::FAILURE);
@@ -195,6 +199,21 @@ fn plan(hosts: &[Leaving<'_>], rest: &[Known]) -> String {
         ),
     };
     format!("{table}\n{effect} Volumes of containers stay in Docker.\n")
+}
+
+/// Names the volumes whose data is only on the hosts.
+async fn warn_of_data(hosts: &[Leaving<'_>], rest: &[Known], client: &Client) -> Result<()> {
+    let members = hosts.iter().filter_map(|one| one.facts.member.as_ref());
+    let nodes: Vec<&str> = members.map(|member| member.node.as_str()).collect();
+    let rest = if rest.is_empty() {
+        Rest::Nothing
+    } else {
+        Rest::OtherNodes
+    };
+    for warning in copies::only_on(&nodes, rest, client).await? {
+        eprintln!("{warning}");
+    }
+    Ok(())
 }
 
 /// Asks the user.

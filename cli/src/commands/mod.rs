@@ -8,6 +8,7 @@ mod change_node;
 pub(crate) mod cluster;
 pub(crate) mod cluster_backup;
 pub(crate) mod context;
+mod copies;
 mod create;
 mod deploy;
 pub(crate) mod doctor;

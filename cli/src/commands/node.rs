@@ -4,11 +4,12 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use serde::Serialize;
-use swarmlet_core::model::{ManagerInfo, Node, NodeProblem, NodeSpec, Role};
+use swarmlet_core::model::{Availability, ManagerInfo, Node, NodeProblem, NodeSpec, Role};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
 use super::change_node::{self, change_node};
+use super::copies::{self, Rest};
 use super::plan;
 use super::tasks::{Listing, filter_tasks};
 use super::{Failures, check_filters, label_matches, now, passes, role};
@@ -195,6 +196,12 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
         }
         Ok(())
     };
+    if args.availability.map(Availability::from) == Some(Availability::Drain) {
+        let (node, _) = client.node(&args.node).await?;
+        for warning in copies::only_on(&[node.id.as_str()], Rest::OtherNodes, client).await? {
+            eprintln!("{warning}");
+        }
+    }
     if args.plan.dry_run {
         let (node, _) = client.node(&args.node).await?;
         let change = Change::UpdateNode(change_node::request(&node, edit)?);

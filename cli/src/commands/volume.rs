@@ -3,10 +3,10 @@
 use anyhow::Result;
 use swarmlet_proto::v1;
 
-use super::{Failures, check_filters, passes, print_inspected};
+use super::{Failures, check_filters, copies, passes, print_inspected};
 use crate::args::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
 use crate::client::{Client, call};
-use crate::output::{ShownVolume, Style, VolumeUsers, list, print};
+use crate::output::{ShownVolume, Style, VolumeUsers, list, print, volume_copies};
 
 /// Runs a `volume` command.
 ///
@@ -16,6 +16,10 @@ pub(crate) async fn run(command: VolumeCommand, client: &Client) -> Result<()> {
     match command {
         VolumeCommand::Ls(args) => ls(&args, client).await,
         VolumeCommand::Inspect(args) => inspect(&args, client).await,
+        VolumeCommand::Use(args) => {
+            copies::choose(&args.volume, &args.node, client).await?;
+            Ok(print(&format!("{}\n", args.volume))?)
+        }
         VolumeCommand::Rm(args) => rm(&args, client).await,
         VolumeCommand::Data(command) => super::volume_data::run(command, client).await,
     }
@@ -23,9 +27,19 @@ pub(crate) async fn run(command: VolumeCommand, client: &Client) -> Result<()> {
 
 async fn ls(args: &VolumeLsArgs, client: &Client) -> Result<()> {
     check_filters(&args.filter, &["name", "node"])?;
-    let volumes = client.volumes(None).await?;
     let users = users(client).await?;
-    let mut rows: Vec<ShownVolume> = volumes.into_iter().map(|one| users.shown(one)).collect();
+    if args.copies {
+        let mut rows = volume_copies(&users.state);
+        rows.retain(|row| {
+            passes(&args.filter, |key, value| match key {
+                "name" => row.name.contains(value),
+                _ => row.hostname == value || row.node.as_str() == value,
+            })
+        });
+        return Ok(print(&list(&rows, Style::of(&args.printed))?)?);
+    }
+    let volumes = users.state.volumes().cloned();
+    let mut rows: Vec<ShownVolume> = volumes.map(|one| users.shown(one)).collect();
     rows.retain(|row| {
         passes(&args.filter, |key, value| match key {
             "name" => row.name().contains(value),
@@ -54,25 +68,38 @@ async fn users(client: &Client) -> Result<VolumeUsers> {
     Ok(VolumeUsers {
         services: client.services().await?,
         tasks: client.tasks("", "").await?,
-        nodes: client.nodes_by_id().await?,
+        state: copies::state(client).await?,
     })
 }
 
 async fn rm(args: &VolumeRmArgs, client: &Client) -> Result<()> {
     let mut failures = Failures::default();
     for name in &args.volumes {
-        let request = v1::RemoveVolumeRequest { name: name.clone() };
-        match call(client.control().remove_volume(request)).await {
-            Ok(answer) => {
-                print(&format!("{name}\n"))?;
-                eprintln!(
-                    "The next task with volume {name} may start on any node, with an empty volume. The old data is \
-                     still on {}: to delete it, run `docker volume rm {name}` there.",
-                    answer.hostname
-                );
-            }
+        let removed = match &args.node {
+            Some(node) => copies::remove(name, node, client).await,
+            None => give_up(name, client).await,
+        };
+        match removed {
+            Ok(()) => print(&format!("{name}\n"))?,
             Err(error) => failures.note(&error),
         }
     }
     failures.result()
+}
+
+async fn give_up(name: &str, client: &Client) -> Result<()> {
+    let request = v1::RemoveVolumeRequest {
+        name: name.to_owned(),
+    };
+    let holders = call(client.control().remove_volume(request))
+        .await?
+        .hostname;
+    eprintln!("The next task with volume {name} starts with an empty volume.");
+    if !holders.is_empty() {
+        eprintln!(
+            "The old data is still on {holders}: `swarmlet volume use {name} NODE` uses it again, and `swarmlet volume \
+             rm --node NODE {name}` deletes it."
+        );
+    }
+    Ok(())
 }

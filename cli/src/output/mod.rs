@@ -27,6 +27,7 @@ mod stack;
 mod task;
 mod update;
 mod volume;
+mod volume_copy;
 
 use std::io::{self, Write};
 
@@ -52,6 +53,7 @@ pub(crate) use service::{autoscaling, pretty_service, service_rows};
 pub(crate) use stack::{DeploymentRow, StackRow};
 pub(crate) use task::{IdLength, long_errors, tasks_by_slot};
 pub(crate) use volume::{ShownVolume, VolumeUsers};
+pub(crate) use volume_copy::volume_copies;
 
 /// A number with its noun, such as `2 hosts`.
 pub(crate) fn counted(count: usize, word: &str) -> String {

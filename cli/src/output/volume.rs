@@ -1,10 +1,12 @@
 //! Volumes: `volume ls` and `volume inspect`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Serialize;
 use swarmlet_core::model::{Availability, Node, NodeId, NodeState, Service, Task, Volume};
+use swarmlet_core::state::State;
+use swarmlet_core::volumes::{Presence, is_recorded, presence};
 
 use super::Row;
 
@@ -12,7 +14,8 @@ use super::Row;
 pub(crate) struct VolumeUsers {
     pub(crate) services: Vec<Service>,
     pub(crate) tasks: Vec<Task>,
-    pub(crate) nodes: BTreeMap<NodeId, Node>,
+    /// The nodes, the records of volumes, and the volumes that nodes have reported.
+    pub(crate) state: State,
 }
 
 /// A volume with its users.
@@ -21,17 +24,19 @@ pub(crate) struct VolumeUsers {
 pub(crate) struct ShownVolume {
     #[serde(flatten)]
     volume: Volume,
-    /// `in use`, `unused`, or what is wrong with the node, such as `node down`.
+    /// `in use`, `unused`, `missing`, `replaced`, or what is wrong with the node, such as `node down`.
     state: String,
     /// Names of the services that use the volume.
     services: BTreeSet<String>,
     /// Names of the tasks that may have the volume mounted.
     tasks: BTreeSet<String>,
+    /// Host names of the nodes with a volume of this name that tasks do not use.
+    other_copies: BTreeSet<String>,
 }
 
 impl VolumeUsers {
     pub(crate) fn shown(&self, mut volume: Volume) -> ShownVolume {
-        let node = self.nodes.get(&volume.node);
+        let node = self.state.node(&volume.node);
         if let Some(node) = node {
             volume.hostname.clone_from(&node.description.hostname);
         }
@@ -46,11 +51,19 @@ impl VolumeUsers {
         let has_data = |node: &NodeId| volume.is_per_node || *node == volume.node;
         let placed = waiting_or_placed.filter(|task| task.node.as_ref().is_some_and(has_data));
         let tasks: BTreeSet<String> = placed.map(Task::name).collect();
+        let copies = self.state.copies_of(&volume.name);
+        let others = copies.filter(|(node, copy)| !is_recorded(&self.state, &node.id, copy));
+        let other_copies = others
+            .map(|(node, _)| node.description.hostname.clone())
+            .collect();
         ShownVolume {
-            state: match volume.is_per_node {
-                true => "on several nodes".to_owned(),
-                false => state(node, tasks.is_empty()),
+            state: match presence(&self.state, &volume) {
+                _ if volume.is_per_node => "on several nodes".to_owned(),
+                Presence::Missing => "missing".to_owned(),
+                Presence::Replaced => "replaced".to_owned(),
+                Presence::Unknown | Presence::Present => state(node, tasks.is_empty()),
             },
+            other_copies,
             services: services.chain(of_tasks).collect(),
             tasks,
             volume,
@@ -82,7 +95,7 @@ impl ShownVolume {
 }
 
 impl Row for ShownVolume {
-    const HEADERS: &'static [&'static str] = &["NAME", "NODE", "SERVICES", "STATE"];
+    const HEADERS: &'static [&'static str] = &["NAME", "NODE", "SERVICES", "STATE", "OTHER COPIES"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -90,6 +103,7 @@ impl Row for ShownVolume {
             self.volume.hostname.clone(),
             joined(&self.services),
             self.state.clone(),
+            joined(&self.other_copies),
         ]
     }
 
@@ -116,6 +130,7 @@ impl fmt::Display for ShownVolume {
             format!("State:     {}", self.state),
             format!("Services:  {}", or_none(&self.services)),
             format!("Tasks:     {}", or_none(&self.tasks)),
+            format!("Also on:   {}", or_none(&self.other_copies)),
         ];
         lines
             .iter()
@@ -153,7 +168,14 @@ mod tests {
         VolumeUsers {
             services: vec![db, dump, service(3, "web", 2)],
             tasks: vec![running],
-            nodes: [(host.id.clone(), host)].into(),
+            state: State::restore(
+                Version(7),
+                None,
+                vec![host],
+                Vec::new(),
+                Vec::new(),
+                Vec::new(),
+            ),
         }
     }
 
@@ -176,7 +198,7 @@ mod tests {
         let rows = rows.map(|(name, node)| users.shown(volume(name, node)));
         assert_eq!(
             list(&rows, Style::Table).unwrap(),
-            "NAME   NODE       SERVICES   STATE\n\
+            "NAME   NODE       SERVICES   STATE          OTHER COPIES\n\
              data   host1      db, dump   in use\n\
              logs   host1                 unused\n\
              lost   old-name              node removed\n"
@@ -185,7 +207,7 @@ mod tests {
         assert_eq!(
             rows[0].to_string(),
             "Name:      data\nNode:      host1\nCreated:   1970-01-01T00:00:00.000Z\nState:     in use\n\
-             Services:  db, dump\nTasks:     db.1\n"
+             Services:  db, dump\nTasks:     db.1\nAlso on:   none\n"
         );
     }
 

@@ -173,7 +173,7 @@ pub enum Rejection {
     CopyInUse(String),
     /// A user has asked the node to remove the copy.
     #[error(
-        "this copy of volume {0} is being removed: choose another one from `swarmlet volume ls --all`"
+        "this copy of volume {0} is being removed: choose another one from `swarmlet volume ls --copies`"
     )]
     CopyBeingRemoved(String),
     /// A task may have the volume mounted.

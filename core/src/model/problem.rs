@@ -160,6 +160,8 @@ pub enum DiskUser {
     State,
     /// The data of the container engine.
     Engine,
+    /// A mount to which a task writes. The path is that of the host, or the name of a volume.
+    Mount,
 }
 
 impl ProblemKind {
@@ -214,6 +216,15 @@ impl ProblemKind {
                 format!("the clock of {at} is about {seconds} s {side} the other nodes'")
             }
             Self::Disk {
+                user: DiskUser::Mount,
+                path,
+                free_bytes,
+                total_bytes,
+            } => format!(
+                "on {at}, {}",
+                Self::full_mount(path, *free_bytes, *total_bytes)
+            ),
+            Self::Disk {
                 path,
                 free_bytes,
                 total_bytes,
@@ -242,6 +253,23 @@ impl ProblemKind {
             ),
             Self::Impaired(one) => format!("{at} {}: {}", one.failure, one.reason),
         }
+    }
+
+    /// Describes the full disk under a [mount](DiskUser::Mount).
+    #[must_use]
+    pub fn full_mount(source: &str, free_bytes: u64, total_bytes: u64) -> String {
+        let kind = if source.starts_with('/') {
+            ""
+        } else {
+            "volume "
+        };
+        let free = u128::from(free_bytes) * 100 / u128::from(total_bytes.max(1));
+        format!(
+            "the disk with {kind}{source} is {} % full: {} of {} are free",
+            100 - free.min(100),
+            size(free_bytes),
+            size(total_bytes)
+        )
     }
 
     /// Describes how to solve it.
@@ -286,6 +314,10 @@ impl ProblemKind {
             } => "free up disk space (`docker system prune` removes unused data): otherwise \
                  containers do not start"
                 .to_owned(),
+            Self::Disk {
+                user: DiskUser::Mount,
+                ..
+            } => "free up space, enlarge the disk or move the data: otherwise tasks cannot write to it".to_owned(),
             Self::Engine { .. } => "restart the engine (`systemctl restart docker`), and look for \
                  the cause with `journalctl -u docker`"
                 .to_owned(),

@@ -1,9 +1,10 @@
-//! The named volumes that the engine of a node really has. [`crate::volumes`] describes how they are used.
+//! The named volumes that the engine of a node really has. `core/src/volumes/mod.rs` describes how they are used.
 
 use std::collections::BTreeSet;
 
 use super::id::NodeId;
 use super::mount::VolumeDriver;
+use super::text::cut;
 use super::time::Version;
 
 /// A named volume of an engine.
@@ -125,6 +126,13 @@ impl VolumeList {
         self.volumes.truncate(NodeVolumes::MAX);
         self.is_partial |= self.volumes.len() < before;
         self.refused.truncate(NodeVolumes::MAX);
+        for removal in &mut self.refused {
+            removal.identity.clear();
+            removal.error = cut(
+                std::mem::take(&mut removal.error),
+                ReportedVolume::MAX_TEXT_BYTES,
+            );
+        }
         self
     }
 }

@@ -53,6 +53,7 @@ use crate::model::{
 use crate::rules::constraint;
 use crate::rules::{placement, volume};
 use crate::state::{Load, State, host_ports};
+use crate::volumes::{may_get, old_copies};
 
 /// What the current pass has already given to tasks.
 #[derive(Default)]
@@ -208,9 +209,11 @@ fn place<'a>(
     }
     let mut volumes = first.volumes();
     volumes.retain(|name| !state.volume(name).is_some_and(|volume| volume.is_per_node));
-    let home = given.homes.find(state, &volumes);
+    let plain = first.plain_volumes();
+    let home = given.homes.find(state, &volumes, &plain);
     let mut refusals = Refusals::default();
     let nodes = eligible(state, first, &home);
+    let nodes = nodes.filter(|node| plain.iter().all(|name| may_get(state, node, name)));
     let counts = match (&first.home, &home) {
         (None, Ok(None)) => census(state, now, first),
         // At most one node can run the tasks, so their number on other nodes does not matter.
@@ -244,7 +247,7 @@ fn place<'a>(
             }
         });
         let Some(index) = found else {
-            let reason = explain(state, &refusals, share.limit.as_ref(), &home);
+            let reason = explain(state, &refusals, share.limit.as_ref(), &home, &plain);
             decisions.extend(wait(task, reason, Effect::Refused));
             continue;
         };
@@ -346,10 +349,14 @@ fn explain(
     refusals: &Refusals,
     limit: Option<&NoAddress>,
     home: &Result<Option<Home<'_>>, String>,
+    plain: &[String],
 ) -> String {
     let mut reason = refusals.to_string();
     if let Some(limit) = limit.filter(|_| refusals.include(Refusal::NoAddress)) {
         reason = format!("{reason}: {limit}");
+    }
+    if let Some(old) = plain.iter().find_map(|name| old_copies(state, name)) {
+        reason = format!("{reason}: {old}");
     }
     match home {
         Ok(None) => reason,

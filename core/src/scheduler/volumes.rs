@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::model::{Availability, Node, NodeId, NodeState};
 use crate::state::State;
+use crate::volumes::{self, Presence};
 
 /// The nodes of the volumes that were first placed in this pass.
 #[derive(Debug, Default)]
@@ -22,24 +23,34 @@ pub(super) struct Home<'a> {
 }
 
 impl<'a> Homes<'a> {
-    /// Finds the node on which tasks with these volumes must run; `None` if no volume has data yet.
+    /// Finds the node on which tasks with these volumes must run; `None` if no volume has data yet. The reports of
+    /// nodes count only for those that are also in `plain`.
     ///
     /// # Errors
-    /// The data is on several nodes. The text explains which.
+    /// The data is missing, or on several nodes. The text explains that.
     pub(super) fn find(
         &self,
         state: &'a State,
         volumes: &[String],
+        plain: &[String],
     ) -> Result<Option<Home<'a>>, String> {
-        let mut homes = volumes.iter().filter_map(|name| self.of(state, name));
+        let mut homes = Vec::new();
+        for name in volumes {
+            let mut home = self.of(state, name);
+            if plain.contains(name) {
+                home = reported(state, name, home)?;
+            }
+            homes.extend(home);
+        }
+        let mut homes = homes.into_iter();
         let Some(home) = homes.next() else {
             return Ok(None);
         };
         match homes.find(|other| other.node != home.node) {
             None => Ok(Some(home)),
             Some(other) => Err(format!(
-                "volume {} is on {}, but volume {} is on {}: mount them in separate services, or give one of them up \
-                 with `swarmlet volume rm`",
+                "volume {} is on {}, but volume {} is on {}: mount them in separate services, or move one of them \
+                 with `swarmlet volume move`",
                 home.volume, home.hostname, other.volume, other.hostname
             )),
         }
@@ -69,6 +80,40 @@ impl<'a> Homes<'a> {
     }
 }
 
+/// Checks the node of a plain volume against the reports, or finds it there.
+fn reported<'a>(
+    state: &'a State,
+    name: &str,
+    home: Option<Home<'a>>,
+) -> Result<Option<Home<'a>>, String> {
+    let Some(home) = home else {
+        let found = volumes::unrecorded(state, name)?;
+        return Ok(found.map(|node| Home {
+            node: &node.id,
+            hostname: &node.description.hostname,
+            volume: name.to_owned(),
+        }));
+    };
+    let what = match state.volume(name).map(|it| volumes::presence(state, it)) {
+        Some(Presence::Missing) => "no longer exists",
+        Some(Presence::Replaced) => "was removed and created again",
+        _ => return Ok(Some(home)),
+    };
+    Err(format!(
+        "volume {name} {what} on {}: restore it with `swarmlet volume restore {name} FILE`{}",
+        home.hostname,
+        alternatives(state, name)
+    ))
+}
+
+/// The end of an advice. What loses data comes last, and says so.
+fn alternatives(state: &State, name: &str) -> String {
+    format!(
+        "{}; to start empty instead, run `swarmlet volume rm {name}`",
+        volumes::other_copies(state, name)
+    )
+}
+
 impl Home<'_> {
     /// Why tasks must wait for this node. `refusal` says why the node cannot run them if it is available.
     pub(super) fn explain(&self, state: &State, refusal: &str) -> String {
@@ -77,28 +122,32 @@ impl Home<'_> {
             hostname,
             volume,
         } = self;
-        let give_up = format!("give the volume up with `swarmlet volume rm {volume}`");
+        let place = format!("volume {volume} is on {hostname}");
+        let alternatives = alternatives(state, volume);
         let Some(node) = state.node(node) else {
-            let mut nodes = state.nodes();
-            return if nodes.any(|node| node.description.hostname == *hostname) {
-                format!(
-                    "volume {volume} is on {hostname}, which has joined the cluster again as a new node: {give_up}, \
-                     and start the service with `--constraint node.hostname=={hostname}` to use the old data"
-                )
-            } else {
-                format!(
-                    "volume {volume} is on {hostname}, which was removed from the cluster: {give_up}"
-                )
+            let again = state
+                .nodes()
+                .find(|node| node.description.hostname == *hostname);
+            let advice = match again.map(|node| state.node_volumes(&node.id)) {
+                None => "was removed from the cluster: join that host again".to_owned(),
+                Some(None) => "has joined again, and has not reported its volumes yet: wait, or upgrade it if it runs \
+                               swarmlet 0.1"
+                    .to_owned(),
+                Some(Some(_)) => format!(
+                    "has joined again without it: restore it with `swarmlet volume restore {volume} FILE`"
+                ),
             };
+            return format!("{place}, which {advice}{alternatives}");
         };
-        let place = format!("volume {volume} is on {hostname}, which is");
         match (node.status.state, node.spec.availability) {
-            (NodeState::Down, _) => format!("{place} down: wait for it, or {give_up}"),
-            (NodeState::Unknown, _) => format!("{place} unreachable: wait for it, or {give_up}"),
-            (NodeState::Ready, Availability::Active) => {
+            (NodeState::Down, _) => {
                 format!(
-                    "volume {volume} is on {hostname}, so no other node can run the task: {refusal}"
+                    "{place}, which is down: wait until it is back or has joined again{alternatives}"
                 )
+            }
+            (NodeState::Unknown, _) => format!("{place}, which is unreachable: wait for it"),
+            (NodeState::Ready, Availability::Active) => {
+                format!("{place}, so no other node can run the task: {refusal}")
             }
             (NodeState::Ready, availability) => {
                 let state = match availability {
@@ -106,8 +155,8 @@ impl Home<'_> {
                     _ => "paused",
                 };
                 format!(
-                    "{place} {state}: activate it with `swarmlet node update --availability active {hostname}`, or \
-                     stop the service and {give_up}"
+                    "{place}, which is {state}: activate it with `swarmlet node update --availability active \
+                     {hostname}`, or move the volume with `swarmlet volume move {volume} NODE`"
                 )
             }
         }
@@ -180,30 +229,36 @@ mod tests {
         world.ok(Command::AddNode {
             node: Box::new(crate::testing::node(2)),
         });
-        let give_up = "give the volume up with `swarmlet volume rm data`";
+        let give_up = "to start empty instead, run `swarmlet volume rm data`";
         world.availability(1, Availability::Drain);
         world.settle();
-        let activate = "activate it with `swarmlet node update --availability active n1`, or stop the service and";
+        let activate = "activate it with `swarmlet node update --availability active n1`, or move the volume with \
+                        `swarmlet volume move data NODE`";
         assert_eq!(
             reason(&world),
-            format!("volume data is on n1, which is drained: {activate} {give_up}")
+            format!("volume data is on n1, which is drained: {activate}")
         );
         for (state, expected) in [
-            (NodeState::Down, "down"),
-            (NodeState::Unknown, "unreachable"),
+            (
+                NodeState::Down,
+                format!("down: wait until it is back or has joined again; {give_up}"),
+            ),
+            (NodeState::Unknown, "unreachable: wait for it".to_owned()),
         ] {
             world.node_is(1, state);
             world.settle();
             assert_eq!(
                 reason(&world),
-                format!("volume data is on n1, which is {expected}: wait for it, or {give_up}")
+                format!("volume data is on n1, which is {expected}")
             );
         }
         world.ok(Command::RemoveNode { id: node_id(1) });
         world.settle();
         assert_eq!(
             reason(&world),
-            format!("volume data is on n1, which was removed from the cluster: {give_up}")
+            format!(
+                "volume data is on n1, which was removed from the cluster: join that host again; {give_up}"
+            )
         );
         let mut again = crate::testing::node(3);
         again.description.hostname = "n1".to_owned();
@@ -211,7 +266,7 @@ mod tests {
             node: Box::new(again),
         });
         world.settle();
-        assert!(reason(&world).contains("has joined the cluster again as a new node"));
+        assert!(reason(&world).contains("has not reported its volumes yet"));
         world.ok(Command::RemoveVolume {
             name: "data".to_owned(),
         });
@@ -232,8 +287,8 @@ mod tests {
         world.settle();
         world.create(3, db("both", 1, &["one", "two"]));
         world.settle();
-        let expected = "volume one is on n1, but volume two is on n2: mount them in separate services, or give one of \
-                        them up with `swarmlet volume rm`";
+        let expected = "volume one is on n1, but volume two is on n2: mount them in separate services, or move one of \
+                        them with `swarmlet volume move`";
         assert_eq!(reason(&world), expected);
     }
 

@@ -11,6 +11,7 @@
 
 mod certificates;
 mod cluster;
+mod copies;
 mod deployments;
 mod files;
 mod images;
@@ -464,6 +465,10 @@ impl Control for ControlService {
                 None => state.volumes().map(Into::into).collect(),
                 Some(name) => vec![volumes::named(&state, name)?.into()],
             },
+            node_volumes: match request.get_ref().name {
+                None => state.all_node_volumes().map(Into::into).collect(),
+                Some(_) => Vec::new(),
+            },
         }))
     }
 
@@ -473,12 +478,36 @@ impl Control for ControlService {
     ) -> Answer<v1::RemoveVolumeResponse> {
         let state = self.current().await?;
         let name = request.into_inner().name;
-        let hostname = volumes::named(&state, &name)?.hostname.clone();
+        let hostname = volumes::holders(&state, &name);
         let version = self.propose(Command::RemoveVolume { name }).await?.0;
         Ok(Response::new(v1::RemoveVolumeResponse {
             version,
             hostname,
         }))
+    }
+
+    async fn use_volume(
+        &self,
+        request: Request<v1::VolumeCopyRequest>,
+    ) -> Answer<v1::VolumeCopyResponse> {
+        let changed = self.change_copy(request.get_ref(), Command::UseVolume);
+        changed.await.map(Response::new)
+    }
+
+    async fn remove_volume_copy(
+        &self,
+        request: Request<v1::VolumeCopyRequest>,
+    ) -> Answer<v1::VolumeCopyResponse> {
+        let changed = self.change_copy(request.get_ref(), Command::RemoveVolumeCopy);
+        changed.await.map(Response::new)
+    }
+
+    async fn require_volumes(
+        &self,
+        request: Request<v1::RequireVolumesRequest>,
+    ) -> Answer<v1::RequireVolumesResponse> {
+        self.require(request.get_ref()).await?;
+        Ok(Response::new(v1::RequireVolumesResponse {}))
     }
 
     async fn list_certificates(

@@ -1,7 +1,10 @@
 //! Requests about volumes.
 
+use std::collections::BTreeSet;
+
 use swarmlet_core::model::{Constraint, ConstraintOp, ServiceSpec, Volume};
 use swarmlet_core::state::State;
+use swarmlet_core::volumes::{Presence, presence};
 use tonic::Status;
 
 /// Finds a volume by name.
@@ -11,6 +14,18 @@ use tonic::Status;
 pub(super) fn named<'a>(state: &'a State, name: &str) -> Result<&'a Volume, Status> {
     let volume = state.volume(name);
     volume.ok_or_else(|| Status::not_found(format!("no such volume: {name}")))
+}
+
+/// The host names of the nodes that have a volume of this name, or may have it, as in `a, b`.
+pub(super) fn holders(state: &State, name: &str) -> String {
+    let copies = state
+        .copies_of(name)
+        .map(|(node, _)| &*node.description.hostname);
+    let recorded = state
+        .volume(name)
+        .filter(|it| presence(state, it) == Presence::Unknown);
+    let all: BTreeSet<&str> = copies.chain(recorded.map(|it| &*it.hostname)).collect();
+    Vec::from_iter(all).join(", ")
 }
 
 /// Warns about data that may not be where the user expects it.

@@ -27,6 +27,7 @@ struct Key {
     desired: TaskState,
     restart: RestartHistory,
     draining: Option<Draining>,
+    volume_identities: BTreeMap<String, String>,
 }
 
 impl Key {
@@ -35,6 +36,7 @@ impl Key {
             desired: task.desired,
             restart: task.restart,
             draining: task.draining,
+            volume_identities: task.volume_identities.clone(),
         }
     }
 }

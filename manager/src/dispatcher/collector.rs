@@ -36,7 +36,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Time limit of a delivery. It is longer than the limit of a proposal, so that the leader can answer first.
 const DEADLINE: Duration = Duration::from_secs(4);
 
-/// Maximum number of task statuses in one delivery, which keeps a message far below 4 MiB.
+/// Maximum number of task statuses and volumes in one delivery, which keeps a message far below 4 MiB.
 const MAX_STATUSES: usize = 2000;
 
 /// A cheap handle; [`run`] does the work.
@@ -121,6 +121,7 @@ impl Collector {
             && let Some((node, report)) = inner.waiting.pop_first()
         {
             statuses += report.statuses.len();
+            statuses += report.volumes.as_ref().map_or(0, |it| it.volumes.len());
             batch.insert(node, report);
         }
         if !inner.waiting.is_empty() {

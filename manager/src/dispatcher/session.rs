@@ -15,6 +15,7 @@ use tonic::{Status, Streaming};
 
 use swarmlet_core::model::{NodeDescription, NodeId, NodeState, Version};
 use swarmlet_core::state::State;
+use swarmlet_core::{schema, volumes};
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::agent_message::Kind as From;
@@ -209,6 +210,7 @@ impl Session {
         speaker: Speaker,
     ) -> Result<(), Status> {
         let mut withheld = Withheld::default();
+        let mut listed = None;
         while let Some(message) = inbound.message().await? {
             let mut report = NodeReport {
                 speaker: Some(speaker),
@@ -219,6 +221,11 @@ impl Session {
                     report.clock_ahead_ms = node_report::ahead_ms(beat.sent_at_ms, clock::now());
                     report.host = beat.host;
                     report.statuses = withheld.due(&self.raft.state());
+                    report.volumes = self.unrecorded(listed.as_ref());
+                }
+                Some(From::Volumes(list)) => {
+                    listed = node_report::volumes(&self.reader, list);
+                    report.volumes.clone_from(&listed);
                 }
                 Some(From::Cpu(cpu)) => {
                     report.cpu = Some(node_report::cpu(&self.raft.state(), &self.node, cpu));
@@ -269,6 +276,15 @@ impl Session {
             self.collector.report(&self.node, report);
         }
         Ok(())
+    }
+
+    /// The node's last list of volumes, while the state differs from it: the schema may not have allowed it, or an
+    /// earlier list may have overtaken it.
+    fn unrecorded(&self, list: Option<&VolumeList>) -> Option<VolumeList> {
+        let state = self.raft.state();
+        let command = volumes::report(&state, &self.node, list?)?;
+        let is_early = schema::is_early(&state, schema::FEATURES, schema::Asked::Command(&command));
+        list.filter(|_| !is_early).cloned()
     }
 
     async fn tell(&self, place: &Place, confirmed: Version) -> Result<(), Status> {

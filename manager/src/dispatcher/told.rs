@@ -24,6 +24,7 @@ pub(super) struct Told {
     spec: Option<v1::NodeSpec>,
     tasks: Mark,
     sent: Sent,
+    removals: Vec<v1::VolumeRemoval>,
     common: Common,
 }
 
@@ -37,21 +38,23 @@ impl Told {
     ) -> Result<(Self, Vec<To>), Status> {
         let itself = state.node(node).ok_or_else(|| removed(node))?;
         let mut sent = Sent::default();
-        let messages = vec![
+        let mut messages = vec![
             To::Assignments(sent.complete(state, node)),
             To::Table((*common.table).clone()),
             To::Managers((*common.managers).clone()),
             To::Peers(others(&common.peers, node)),
             To::Problems((*common.problems).clone()),
         ];
-        let told = Self {
+        let mut told = Self {
             node: node.clone(),
             spec_of: itself.version,
             spec: Some((&itself.spec).into()),
             tasks: state.mark_on(node),
             sent,
+            removals: Vec::new(),
             common,
         };
+        messages.extend(told.new_removals(state));
         Ok((told, messages))
     }
 
@@ -73,6 +76,7 @@ impl Told {
             let changes = self.sent.changes(state, &self.node);
             news.extend(changes.into_iter().map(To::Assignments));
         }
+        news.extend(self.new_removals(state));
         let before = std::mem::replace(&mut self.common, common.clone());
         if !Arc::ptr_eq(&before.table, &common.table) {
             news.push(To::Table((*common.table).clone()));
@@ -87,6 +91,16 @@ impl Told {
             news.push(To::Problems((*common.problems).clone()));
         }
         Ok(news)
+    }
+
+    /// The volumes that the node is to remove, if the list has changed.
+    fn new_removals(&mut self, state: &State) -> Option<To> {
+        let pending = state.node_volumes(&self.node)?.pending_removals();
+        let removals: Vec<v1::VolumeRemoval> = pending.map(Into::into).collect();
+        (removals != self.removals).then(|| {
+            self.removals.clone_from(&removals);
+            To::VolumeRemovals(v1::VolumeRemovals { removals })
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use swarmlet_core::command::Command;
 use swarmlet_core::model::NodeId;
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
+use swarmlet_core::volumes;
 
 use super::volatile::VolatileState;
 use crate::node_report::{Batch, NodeReport, Speaker};
@@ -97,6 +98,9 @@ fn commands_of(
         && *description != node.description
     {
         commands.push(schema::describe(state, features, node, description));
+    }
+    if let Some(list) = &report.volumes {
+        commands.extend(volumes::report(state, id, list));
     }
     for (task_id, status) in &report.statuses {
         let Some(task) = state.task(task_id) else {

@@ -19,7 +19,11 @@ mirrored!(Closed {
     Refused,
     Unreachable,
 });
-mirrored!(DiskUser { State, Engine });
+mirrored!(DiskUser {
+    State,
+    Engine,
+    Mount
+});
 mirrored!(ProbedPort {
     Tasks,
     Cluster,

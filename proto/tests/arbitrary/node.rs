@@ -99,7 +99,7 @@ pub(super) fn place() -> impl Strategy<Value = Place> {
 
 pub(super) fn problem() -> impl Strategy<Value = Problem> {
     let found = one_of(&[Closed::Dropped, Closed::Refused, Closed::Unreachable]);
-    let user = one_of(&[DiskUser::State, DiskUser::Engine]);
+    let user = one_of(&[DiskUser::State, DiskUser::Engine, DiskUser::Mount]);
     let kind = prop_oneof![
         (
             place(),
@@ -161,7 +161,7 @@ pub(crate) fn peer() -> impl Strategy<Value = Peer> {
 pub(crate) fn observation() -> impl Strategy<Value = Observation> {
     let port = one_of(&[ProbedPort::Tasks, ProbedPort::Cluster, ProbedPort::Relay]);
     let found = one_of(&[Closed::Dropped, Closed::Refused, Closed::Unreachable]);
-    let user = one_of(&[DiskUser::State, DiskUser::Engine]);
+    let user = one_of(&[DiskUser::State, DiskUser::Engine, DiskUser::Mount]);
     let failing =
         (node_id(), port, found, any::<u64>()).prop_map(|(node, port, found, ms)| Failing {
             node,

@@ -28,6 +28,7 @@ mod steps;
 mod storage;
 mod volume_users;
 mod volumes;
+mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -41,8 +42,8 @@ use bollard::errors::Error;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use swarmlet_core::model::{
-    ContainerStatus, NetworkId, RegistryAuth, ResolvedImage, Resources, RuntimeKind, Task, TaskId,
-    TaskPort, cut,
+    ContainerStatus, NetworkId, NodeId, RegistryAuth, ResolvedImage, Resources, RuntimeKind, Task,
+    TaskId, TaskPort, cut,
 };
 use swarmlet_registry as registry;
 use tokio::sync::Mutex;
@@ -56,7 +57,7 @@ use self::pulls::Pulls;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
 use super::log::{LogLine, LogQuery};
-use super::volume::{HostVolume, HostVolumes};
+use super::volume::{HostVolume, HostVolumes, WrittenMount};
 use super::{
     Container, Engine, Listed, OpenError, Runtime, RuntimeError, RuntimeEvent, Scope, go_arch,
 };
@@ -357,6 +358,13 @@ impl Runtime for DockerRuntime {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Vec<String>, RuntimeError>> {
         self.running_with(name).boxed()
+    }
+
+    fn written_mounts<'a>(
+        &'a self,
+        node: &'a NodeId,
+    ) -> BoxFuture<'a, Result<Vec<WrittenMount>, RuntimeError>> {
+        self.list_written(node).boxed()
     }
 
     fn volume_events(&self) -> BoxStream<'static, ()> {

@@ -202,7 +202,7 @@ impl DockerRuntime {
 }
 
 /// Whether the engine has chosen the name.
-fn is_anonymous(name: &str) -> bool {
+pub(super) fn is_anonymous(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

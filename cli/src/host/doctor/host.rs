@@ -218,6 +218,7 @@ fn disk_finding(subject: &'static str, space: &DiskSpace) -> Finding {
         DiskUser::State => {
             "free up disk space: otherwise tasks cannot be saved, and managers refuse changes"
         }
+        DiskUser::Mount => "free up disk space",
         DiskUser::Engine => "free up disk space: `docker system prune` removes unused data",
     };
     if is_full(space) {

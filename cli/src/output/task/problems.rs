@@ -1,6 +1,8 @@
 //! What is wrong with a task: the column ERROR.
 
-use swarmlet_core::model::{ContainerStatus, Node, NodeState, Task, Timestamp};
+use swarmlet_core::model::{
+    ContainerStatus, DiskUser, Node, NodeState, ProblemKind, Task, TaskState, Timestamp,
+};
 
 /// A range of closed ports has one cause.
 const MAX_PORTS: usize = 3;
@@ -26,7 +28,33 @@ pub(super) fn of(task: &Task, node: Option<&Node>, now: Timestamp) -> Vec<String
     let closed = task.closed_ports(now).into_iter().take(MAX_PORTS);
     let closed = closed.map(|port| port.to_string());
     let all = error.into_iter().chain(closed).chain(memory_kill(task));
-    all.collect()
+    all.chain(node.and_then(|node| full_disk(task, node)))
+        .collect()
+}
+
+/// A full disk under a mount of a task that runs, or may have failed for that reason.
+fn full_disk(task: &Task, node: &Node) -> Option<String> {
+    let is_concerned = task.is_live() || task.status.state == TaskState::Failed;
+    let mounts = |source: &String| {
+        let mut mounts = task.spec.containers.iter().flat_map(|it| &it.mounts);
+        mounts.any(|mount| {
+            mount.source.trim_end_matches('/') == source.trim_end_matches('/')
+                && !mount.source.is_empty()
+        }) || task.volumes().contains(source)
+    };
+    node.problems
+        .iter()
+        .find_map(|problem| match &problem.kind {
+            ProblemKind::Disk {
+                user: DiskUser::Mount,
+                path,
+                free_bytes,
+                total_bytes,
+            } if is_concerned && mounts(path) => {
+                Some(ProblemKind::full_mount(path, *free_bytes, *total_bytes))
+            }
+            _ => None,
+        })
 }
 
 /// A kill for memory that the task's error does not mention.

@@ -1,0 +1,169 @@
+//! What commands know and say about the copies of volumes: `volume use`, `volume rm --node`, external volumes of a
+//! stack, and the data on nodes that go away.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use swarmlet_compose::{Stack, is_of};
+use swarmlet_core::model::{MountKind, Node, Version};
+use swarmlet_core::state::State;
+use swarmlet_core::volumes;
+use swarmlet_proto::v1;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Client, ClientError, call, read};
+
+/// Time limit for a node to remove a volume. An engine deletes the files before it answers.
+const REMOVAL_DEADLINE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(200);
+
+/// A state with the nodes, the records of volumes and the nodes' reports.
+pub(super) async fn state(client: &Client) -> Result<State, ClientError> {
+    let request = v1::ListVolumesRequest { name: None };
+    let answer = call(client.control().list_volumes(request)).await?;
+    let records = answer
+        .volumes
+        .into_iter()
+        .map(read)
+        .collect::<Result<_, _>>()?;
+    let lists = answer
+        .node_volumes
+        .into_iter()
+        .map(read)
+        .collect::<Result<_, _>>()?;
+    let nodes = client.nodes_by_id().await?.into_values().collect();
+    let version = Version(answer.version);
+    let state = State::restore(version, None, nodes, Vec::new(), Vec::new(), Vec::new());
+    Ok(state.with_volumes(records).with_node_volumes(lists))
+}
+
+fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {
+    v1::VolumeCopyRequest {
+        name: name.to_owned(),
+        node: node.to_owned(),
+    }
+}
+
+/// `volume use`.
+pub(super) async fn choose(name: &str, node: &str, client: &Client) -> Result<()> {
+    call(client.control().use_volume(request(name, node))).await?;
+    Ok(())
+}
+
+/// Removes a copy, and waits until its node no longer has it.
+pub(super) async fn remove(name: &str, node: &str, client: &Client) -> Result<()> {
+    let asked = call(client.control().remove_volume_copy(request(name, node))).await?;
+    let end = Instant::now() + REMOVAL_DEADLINE;
+    while Instant::now() < end {
+        sleep(POLL).await;
+        let state = state(client).await?;
+        let Some(list) = state
+            .all_node_volumes()
+            .find(|it| it.node.as_str() == asked.node_id)
+        else {
+            bail!("node {node} has left the cluster, and may still have volume {name}");
+        };
+        match list.removals.iter().find(|it| it.name == name) {
+            // A manager without a leader may answer from before the request.
+            _ if state.version().0 < asked.version => {}
+            None => return Ok(()),
+            Some(it) if it.error.is_empty() => {}
+            Some(it) => bail!("cannot remove volume {name} on {node}: {}", it.error),
+        }
+    }
+    bail!(
+        "{node} has not removed volume {name} within {} s, and will do so when it can: see `swarmlet volume ls --copies`",
+        REMOVAL_DEADLINE.as_secs()
+    )
+}
+
+/// Whether a check also records what it finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Plan,
+    Deployment,
+}
+
+/// Checks that the cluster knows where the external volumes of a stack are.
+pub(super) async fn require_external(
+    stack: &Stack,
+    purpose: Purpose,
+    client: &Client,
+) -> Result<()> {
+    let names = external(stack);
+    if names.is_empty() {
+        return Ok(());
+    }
+    let request = v1::RequireVolumesRequest {
+        names: names.into_iter().collect(),
+        dry_run: purpose == Purpose::Plan,
+    };
+    match call(client.control().require_volumes(request)).await {
+        Ok(_) => {}
+        Err(ClientError::Unsupported(_)) => eprintln!(
+            "warning: the cluster is too old to find external volumes: a task may start with an empty one"
+        ),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// The volumes that tie tasks to a node and are not the stack's: all that it creates have its label.
+fn external(stack: &Stack) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for service in &stack.services {
+        let shared = service.spec.shared_volumes(None);
+        let mounts = service
+            .spec
+            .task
+            .containers
+            .iter()
+            .flat_map(|it| &it.mounts);
+        let foreign = mounts.filter(|mount| {
+            mount.kind == MountKind::Volume
+                && shared.contains(&mount.source)
+                && !is_of(&mount.options.volume.labels, &stack.name)
+        });
+        names.extend(foreign.map(|mount| mount.source.clone()));
+    }
+    names
+}
+
+/// What remains of a cluster when nodes go away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rest {
+    OtherNodes,
+    Nothing,
+}
+
+/// One line for each volume whose data is only on one of these nodes, with the command that saves it.
+pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Result<Vec<String>> {
+    let state = match state(client).await {
+        // The first release has no records.
+        Err(ClientError::Unsupported(_)) => return Ok(Vec::new()),
+        state => state?,
+    };
+    let leaving = state
+        .nodes()
+        .filter(|node| nodes.contains(&node.id.as_str()));
+    Ok(leaving
+        .flat_map(|node| warnings(&state, node, rest))
+        .collect())
+}
+
+fn warnings(state: &State, node: &Node, rest: Rest) -> Vec<String> {
+    let hostname = &node.description.hostname;
+    let held = volumes::held_by(state, node).map(|volume| {
+        let name = &volume.name;
+        let advice = match rest {
+            _ if volume.is_per_node => "it stays in the engine of that host".to_owned(),
+            Rest::OtherNodes => format!(
+                "its tasks cannot run without that node; to move it, run `swarmlet volume move {name} NODE`"
+            ),
+            Rest::Nothing => format!("to save it, first run `swarmlet volume backup {name} FILE`"),
+        };
+        format!("WARNING: the data of volume {name} is only on {hostname}: {advice}")
+    });
+    held.collect()
+}

@@ -1,0 +1,156 @@
+//! Finds the data of a volume that has no record, and names the copies that a user can choose.
+
+use super::{current, hostnames, is_recorded};
+use crate::model::{MountKind, Node, ReportedVolume, RuntimeKind, VolumeCopy};
+use crate::state::State;
+
+/// The node with the only copy of a plain volume without a record; `None` if [`may_get`] alone limits the choice.
+///
+/// # Errors
+/// The reason why tasks must wait.
+pub(crate) fn unrecorded<'a>(state: &'a State, name: &str) -> Result<Option<&'a Node>, String> {
+    if is_global(state, name) {
+        return Ok(None);
+    }
+    Ok(only_copy(state, name)?.map(|(node, _)| node))
+}
+
+/// Whether a node may become the node of a plain volume. It must not have a copy that was given up, and it must have
+/// one of the others, if there are any.
+pub(crate) fn may_get(state: &State, node: &Node, name: &str) -> bool {
+    if state.volume(name).is_some() {
+        return true;
+    }
+    let may = match state.reported_volume(&node.id, name) {
+        Some(copy) => is_usable(state, node, copy),
+        None => usable(state, name).next().is_none(),
+    };
+    may || is_global(state, name)
+}
+
+/// Checks that a volume exists which a stack does not create. Returns the copy to record, if there is one.
+///
+/// # Errors
+/// No node has the volume, or it is unclear which copy has the data.
+pub fn external(state: &State, name: &str) -> Result<Option<VolumeCopy>, String> {
+    if state.volume(name).is_some() || is_global(state, name) {
+        return Ok(None);
+    }
+    if let Some((node, copy)) = only_copy(state, name)? {
+        return Ok(Some(VolumeCopy {
+            name: name.to_owned(),
+            node: node.id.clone(),
+            identity: copy.identity.clone(),
+        }));
+    }
+    if usable(state, name).next().is_some() {
+        return Ok(None);
+    }
+    if let Some(advice) = old_copies(state, name) {
+        return Err(format!("external {advice}"));
+    }
+    let is_silent = |node: &&Node| {
+        let is_complete = current(state, &node.id).is_some_and(|list| !list.is_partial);
+        node.description.runtime == RuntimeKind::Docker && !(node.is_ready() && is_complete)
+    };
+    let unknown = match hostnames(state.nodes().filter(is_silent)).as_str() {
+        "" => String::new(),
+        names => format!(" (the volumes of {names} are unknown: down, or not upgraded)"),
+    };
+    Err(format!(
+        "external volume {name} is on no node{unknown}: add the host that has it to the cluster, or create an empty \
+         one with `docker volume create {name}` on a node"
+    ))
+}
+
+/// Explains the copies of a volume without a record that were given up; `None` if there are none.
+pub(crate) fn old_copies(state: &State, name: &str) -> Option<String> {
+    let old = state
+        .copies_of(name)
+        .filter(|(node, copy)| !is_usable(state, node, copy));
+    let old: Vec<&Node> = old.map(|(node, _)| node).collect();
+    if old.is_empty() || state.volume(name).is_some() {
+        return None;
+    }
+    let node = argument(&old);
+    Some(format!(
+        "volume {name} was given up, and its old data is still on {}: use it with `swarmlet volume use {name} {node}`, \
+         or delete it with `swarmlet volume rm --node {node} {name}`",
+        hostnames(old.iter().copied())
+    ))
+}
+
+/// Offers the copies of a volume that its record does not name, as the end of an advice. Empty if there are none.
+pub(crate) fn other_copies(state: &State, name: &str) -> String {
+    let others = state
+        .copies_of(name)
+        .filter(|(node, copy)| !is_recorded(state, &node.id, copy));
+    let others: Vec<&Node> = others.map(|(node, _)| node).collect();
+    if others.is_empty() || state.volume(name).is_none() {
+        return String::new();
+    }
+    format!(
+        "; to use the volume of that name on {}, which may have other data, run `swarmlet volume use {name} {}`",
+        hostnames(others.iter().copied()),
+        argument(&others)
+    )
+}
+
+/// The node in a command for the user, who must choose if there are several.
+fn argument<'a>(nodes: &[&'a Node]) -> &'a str {
+    match nodes {
+        [only] => &only.description.hostname,
+        _ => "NODE",
+    }
+}
+
+/// `None` if there is no copy, or if all copies reach the same data.
+fn only_copy<'a>(
+    state: &'a State,
+    name: &str,
+) -> Result<Option<(&'a Node, &'a ReportedVolume)>, String> {
+    let is_behind =
+        |node: &&Node| state.node_volumes(&node.id).is_some() && current(state, &node.id).is_none();
+    let behind: Vec<&Node> = state.nodes().filter(is_behind).collect();
+    if !behind.is_empty() {
+        return Err(format!(
+            "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait, or remove a \
+             node that is lost for good with `swarmlet node rm {}`",
+            hostnames(behind.iter().copied()),
+            argument(&behind)
+        ));
+    }
+    let copies: Vec<_> = usable(state, name).collect();
+    match copies[..] {
+        [only] => Ok(Some(only)),
+        _ if copies.iter().all(|(_, copy)| copy.is_shared) => Ok(None),
+        _ => Err(format!(
+            "volume {name} is on several nodes ({}): choose the one with the data with `swarmlet volume use {name} NODE`",
+            hostnames(copies.iter().map(|(node, _)| *node))
+        )),
+    }
+}
+
+fn usable<'a>(
+    state: &'a State,
+    name: &str,
+) -> impl Iterator<Item = (&'a Node, &'a ReportedVolume)> {
+    let copies = state.copies_of(name);
+    copies.filter(move |(node, copy)| is_usable(state, node, copy))
+}
+
+/// Data on a server is not lost with the node for which a user gave the volume up.
+fn is_usable(state: &State, node: &Node, copy: &ReportedVolume) -> bool {
+    let list = state.node_volumes(&node.id);
+    copy.is_shared || !list.is_some_and(|list| list.is_given_up(&copy.name))
+}
+
+/// Whether a global service mounts the volume, so that every node is meant to have one.
+fn is_global(state: &State, name: &str) -> bool {
+    let global = state
+        .services()
+        .filter(|service| service.spec.mode.is_global());
+    let containers = global.flat_map(|service| &service.spec.task.containers);
+    let mut mounts = containers.flat_map(|container| &container.mounts);
+    mounts.any(|mount| mount.kind == MountKind::Volume && mount.source == name)
+}
