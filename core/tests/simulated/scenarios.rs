@@ -13,7 +13,8 @@
 //! promote|demote NODE                    unlabel NODE KEY
 //! leader-change · no-leader SECONDSs     show tasks|endpoints|nodes|updates|zones|generic|counts
 //! update NAME [any option of service]         |containers|volumes
-//! rollback NAME · rebalance NAME         give-up VOLUME
+//! rollback NAME · rebalance NAME         give-up VOLUME · use VOLUME NODE
+//! has NODE [VOLUME=IDENTITY …]           (all volumes that the node reports)
 //! ```
 //!
 //! A container that is killed ends, and so does one that is ill; one that is ejected is ill and
@@ -31,7 +32,9 @@ use std::path::{Path, PathBuf};
 
 use swarmlet_core::apply::Outcome;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Availability, NodeId, Role, TaskId};
+use swarmlet_core::model::{
+    Availability, NodeId, ReportedVolume, Role, TaskId, VolumeCopy, VolumeList,
+};
 
 use crate::disturbed::Disturbance;
 use crate::objects::node;
@@ -194,6 +197,21 @@ impl Player {
                     writeln!(self.output, "> {line}\nrefused: {refusal}").unwrap();
                 }
             }
+            ["use", name, node] => {
+                let node = node_id(&self.nodes, node);
+                let identity = simulation
+                    .state
+                    .reported_volume(&node, name)
+                    .unwrap()
+                    .identity
+                    .clone();
+                let copy = VolumeCopy {
+                    name: name.to_owned(),
+                    node,
+                    identity,
+                };
+                simulation.user(Command::UseVolume(Box::new(copy))).unwrap();
+            }
             ["rm", name] => {
                 let id = simulation.service(name).id.clone();
                 simulation.user(Command::RemoveService { id }).unwrap();
@@ -269,6 +287,22 @@ fn change_node(simulation: &mut Simulation, id: &NodeId, change: (&str, &[&str])
             simulation.agents.remove(id);
             removed
         }
+        ("has", volumes) => {
+            let volumes = volumes.iter().map(|word| {
+                let (name, identity) = word.split_once('=').unwrap();
+                ReportedVolume {
+                    name: name.to_owned(),
+                    identity: identity.to_owned(),
+                    ..ReportedVolume::default()
+                }
+            });
+            let list = VolumeList {
+                volumes: volumes.collect(),
+                ..VolumeList::default()
+            };
+            let report = swarmlet_core::volumes::report(&simulation.state, id, &list);
+            report.map_or(Ok(Vec::new()), |command| simulation.user(command))
+        }
         ("label", [label]) => {
             let (key, value) = label.split_once('=').unwrap();
             simulation.update_node(id, |spec| {
@@ -297,7 +331,7 @@ fn change_node(simulation: &mut Simulation, id: &NodeId, change: (&str, &[&str])
 }
 
 fn node_id(nodes: &[String], name: &str) -> NodeId {
-    let position = nodes.iter().position(|node| node == name);
+    let position = nodes.iter().rposition(|node| node == name);
     let number = position.unwrap_or_else(|| panic!("no node {name}")) + 1;
     NodeId::from_random(number as u128)
 }

@@ -36,6 +36,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/deployments.md", RunsAfter(AS_IT_IS)),
     ("docs/services.md", RunsAfter("swarmlet stack rm votes")),
     ("docs/secrets.md", RunsAfter(NO_SERVICES)),
+    ("docs/volumes.md", RunsAfter(NO_SERVICES)),
     ("docs/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/docker.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),

@@ -17,4 +17,5 @@ mod ports;
 mod secrets;
 mod smoke;
 mod story;
+mod volume_reports;
 mod volumes;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use swarmlet_core::model::{NodeDescription, NodeId, NodeState, Version};
+use swarmlet_core::model::{NodeDescription, NodeId, NodeState, Version, VolumeList};
 use swarmlet_core::state::State;
 use swarmlet_core::{schema, volumes};
 use swarmlet_proto::convert::LenientReader;

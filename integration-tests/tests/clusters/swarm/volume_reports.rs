@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, wait_until};
+use swarmlet_integration_tests::{Host, Output, wait_until};
 
 use crate::cluster::{Cluster, LATER, SOON, json_lines, text};
 
@@ -48,26 +48,40 @@ fn an_external_volume_is_found(cluster: &Cluster) -> Result<()> {
 
     // Docker 20.10 gives the volume another `CreatedAt` now.
     let directory = docker(two, "volume inspect --format {{.Mountpoint}} data")?;
-    two.run("touch", &[&format!("{directory}/row")])?.success()?;
+    two.run("touch", &[&format!("{directory}/row")])?
+        .success()?;
     docker(three, "volume create data")?;
     has_copies(cluster, "data", &[(two, "current"), (three, "left over")])?;
     let refused = cluster.hosts[0].swarmlet(&["volume", "rm", "--node", two.name(), "data"])?;
-    ensure!(refused.stderr.contains("the one that tasks use"), "{refused:?}");
+    ensure!(
+        refused.stderr.contains("the one that tasks use"),
+        "{refused:?}"
+    );
     Ok(())
 }
 
 fn a_drain_names_the_volume(cluster: &Cluster) -> Result<()> {
     let [one, two, _] = hosts(cluster);
     let drained = one.swarmlet(&["node", "update", "--availability", "drain", two.name()])?;
-    ensure!(drained.stderr.contains("`swarmlet volume move data NODE`"), "{drained:?}");
-    run(cluster, &format!("node update --availability active {}", two.name()))?;
+    ensure!(
+        drained.stderr.contains("`swarmlet volume move data NODE`"),
+        "{drained:?}"
+    );
+    run(
+        cluster,
+        &format!("node update --availability active {}", two.name()),
+    )?;
     runs_on(cluster, "shop_db", two)
 }
 
 fn a_host_that_joins_again_keeps_its_volume(cluster: &Cluster) -> Result<()> {
     let [_, two, three] = hosts(cluster);
     two.swarmlet(&["leave"])?.success()?;
-    cluster.wait_for_task("shop_db", "Pending", "wait until it is back or has joined again")?;
+    cluster.wait_for_task(
+        "shop_db",
+        "Pending",
+        "wait until it is back or has joined again",
+    )?;
     two.restart_engine()?;
     wait_until(SOON, "a new node", || cluster.join(two, "worker").map(Some))?;
     runs_on(cluster, "shop_db", two)?;
@@ -86,13 +100,18 @@ fn a_pruned_volume_is_not_replaced(cluster: &Cluster) -> Result<()> {
     cluster.start_daemon(two)?;
     wait_until(LATER, "the agent's refusal", || {
         let log = fs::read_to_string(two.log("daemon"))?;
-        Ok(log.contains("volume data no longer exists on this node").then_some(()))
+        Ok(log
+            .contains("volume data no longer exists on this node")
+            .then_some(()))
     })?;
     cluster.hosts.connect(two)?;
     cluster.wait_for_task("shop_db", "Pending", "volume data no longer exists")?;
     ensure!(docker(two, "volume ls --quiet")?.is_empty());
     let listed = run(cluster, "volume ls")?;
-    ensure!(listed.contains("missing") && listed.contains(three.name()), "{listed}");
+    ensure!(
+        listed.contains("missing") && listed.contains(three.name()),
+        "{listed}"
+    );
 
     docker(two, "volume create data")?;
     cluster.wait_for_task("shop_db", "Pending", "was removed and created again")?;
@@ -100,17 +119,28 @@ fn a_pruned_volume_is_not_replaced(cluster: &Cluster) -> Result<()> {
     runs_on(cluster, "shop_db", three)?;
 
     run(cluster, "service scale shop_db=0")?;
-    wait_until(SOON, "a volume without users", || run(cluster, "volume rm data").map(Some))?;
+    wait_until(SOON, "a volume without users", || {
+        run(cluster, "volume rm data").map(Some)
+    })?;
     run(cluster, "service scale shop_db=1")?;
     runs_on(cluster, "shop_db", one)?;
-    has_copies(cluster, "data", &[(one, "current"), (two, "left over"), (three, "left over")])
+    has_copies(
+        cluster,
+        "data",
+        &[(one, "current"), (two, "left over"), (three, "left over")],
+    )
 }
 
 fn changed_options_are_refused(cluster: &Cluster) -> Result<()> {
     let [small, large] = ["1m", "8m"].map(|size| SHARE.replace("SIZE", size));
     deploy(cluster, "files", &small)?.success()?;
     deploy(cluster, "files", &small)?.success()?;
-    is_refused(cluster, "files", &large, "swarmlet volume rm --node NODE files_site")?;
+    is_refused(
+        cluster,
+        "files",
+        &large,
+        "swarmlet volume rm --node NODE files_site",
+    )?;
     run(cluster, "service scale files_web=0")?;
     for (node, _) in copies(cluster, "files_site")? {
         let remove = format!("volume rm --node {node} files_site");
@@ -122,11 +152,18 @@ fn changed_options_are_refused(cluster: &Cluster) -> Result<()> {
 fn a_full_disk_is_named(cluster: &Cluster) -> Result<()> {
     let [one, ..] = hosts(cluster);
     let disk = "/dev/shm/disk";
-    let fill = format!("mkdir {disk} && mount -t tmpfs -o size=10m tmpfs {disk} && fallocate -l 10100k {disk}/rows");
+    let fill = format!(
+        "mkdir {disk} && mount -t tmpfs -o size=10m tmpfs {disk} && fallocate -l 10100k {disk}/rows"
+    );
     one.run("sh", &["-c", &fill])?.success()?;
     let named = (|| {
         let place = format!("--constraint node.hostname=={}", one.name());
-        run(cluster, &format!("service create --name log {place} --mount type=bind,source={disk},target=/log whoami"))?;
+        run(
+            cluster,
+            &format!(
+                "service create --name log {place} --mount type=bind,source={disk},target=/log whoami"
+            ),
+        )?;
         let problem = format!("the disk with {disk} is 99 % full");
         cluster.wait_for_task("log", "Running", &problem)?;
         wait_until(SOON, "the finding of doctor", || {
@@ -136,7 +173,11 @@ fn a_full_disk_is_named(cluster: &Cluster) -> Result<()> {
         })
     })();
     // Other tests use this host next.
-    one.run("sh", &["-c", &format!("umount --lazy {disk} && rmdir {disk}")])?.success()?;
+    one.run(
+        "sh",
+        &["-c", &format!("umount --lazy {disk} && rmdir {disk}")],
+    )?
+    .success()?;
     named
 }
 
@@ -162,7 +203,10 @@ fn deploy(cluster: &Cluster, stack: &str, content: &str) -> Result<Output> {
 
 fn is_refused(cluster: &Cluster, stack: &str, content: &str, reason: &str) -> Result<()> {
     let output = deploy(cluster, stack, content)?;
-    ensure!(output.code == Some(1) && output.stderr.contains(reason), "{output:?}");
+    ensure!(
+        output.code == Some(1) && output.stderr.contains(reason),
+        "{output:?}"
+    );
     Ok(())
 }
 
@@ -179,12 +223,20 @@ fn runs_on(cluster: &Cluster, service: &str, host: &Host) -> Result<()> {
 
 /// The host name and the state of each copy.
 fn copies(cluster: &Cluster, name: &str) -> Result<Vec<(String, String)>> {
-    let rows = json_lines(&run(cluster, &format!("volume ls --copies --format json --filter name={name}"))?)?;
-    Ok(rows.iter().map(|row| (text(row, "Hostname"), text(row, "State"))).collect())
+    let rows = json_lines(&run(
+        cluster,
+        &format!("volume ls --copies --format json --filter name={name}"),
+    )?)?;
+    Ok(rows
+        .iter()
+        .map(|row| (text(row, "Hostname"), text(row, "State")))
+        .collect())
 }
 
 fn has_copies(cluster: &Cluster, name: &str, expected: &[(&Host, &str)]) -> Result<()> {
-    let expected = expected.iter().map(|(host, state)| (host.name().to_owned(), (*state).to_owned()));
+    let expected = expected
+        .iter()
+        .map(|(host, state)| (host.name().to_owned(), (*state).to_owned()));
     let expected: Vec<_> = expected.collect();
     wait_until(SOON, &format!("the copies {expected:?}"), || {
         let found = copies(cluster, name)?;
