@@ -14,6 +14,7 @@ mod release;
 mod shop;
 mod system;
 mod upgrade;
+mod volume;
 
 use std::{env, path::PathBuf, time::Instant};
 
@@ -31,6 +32,7 @@ const STEPS: &[Step] = &[
     ("script", shop::executes_a_config),
     ("doctor", cluster::has_no_problem),
     ("reboot", cluster::survives_reboots),
+    ("volume", volume::is_restored_and_moved),
     ("down", cluster::is_removed),
     ("up", cluster::starts_with_this_release),
     ("purge", cluster::leaves_nothing_behind),

@@ -18,8 +18,9 @@ use super::{
 
 /// What the unit may leave open, in tenths by `systemd-analyze security`: without any hardening a
 /// service has 96. Versions of systemd differ by a few. `CAP_SYS_PTRACE`, with which the daemon
-/// reads the ports of containers, counts 3.
-const EXPOSURE: u64 = 63;
+/// reads the ports of containers, counts 3. The permissions to recreate the files of a volume count
+/// between 2 and 3.
+const EXPOSURE: u64 = 66;
 
 /// The same of the balancer's unit.
 const LB_EXPOSURE: u64 = 30;
