@@ -2,12 +2,14 @@
 //!
 //! As for logs, a manager sends a ticket over the session, and the agent opens a separate connection. The manager
 //! connects it with the user's terminal. Each direction waits for its receiver: a program that does not read, or a user
-//! who does not, delays neither the other direction nor the session.
+//! who does not, delays neither the other direction nor the session. [`crate::copier`] serves a copy of files on the
+//! same kind of connection.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use swarmlet_core::model::{Role, TaskId};
 use swarmlet_proto::transport::{IdentityStore, channel};
 use swarmlet_proto::v1;
@@ -20,6 +22,7 @@ use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use crate::copier;
 use crate::runtime::exec::{ExecCommand, ExecProcess, Execution, TerminalSize, Written};
 use crate::runtime::log::LogStream;
 use crate::runtime::{Runtime, RuntimeError, Scope};
@@ -93,11 +96,20 @@ impl Executor {
         let answer = client.serve(ReceiverStream::new(messages)).await?;
         let mut input = answer.into_inner();
         let first = input.message().await?.and_then(|first| first.kind);
-        let Some(v1::exec_input::Kind::Start(start)) = first else {
-            return Err(Status::aborted("the manager sent no command"));
+        let (runtime, scope) = (&*self.runtime, &*self.scope);
+        let work = match first {
+            Some(v1::exec_input::Kind::Start(start)) => {
+                run(runtime, scope, start, &mut input, &output).boxed()
+            }
+            Some(v1::exec_input::Kind::Copy(task)) => {
+                copier::run(runtime, scope, task, &mut input, &output)
+                    .map(Ok)
+                    .boxed()
+            }
+            _ => return Err(Status::aborted("the manager sent no command")),
         };
         let ended = tokio::select! {
-            ended = run(&*self.runtime, &self.scope, start, &mut input, &output) => ended,
+            ended = work => ended,
             // Also notices the end of the connection while the program does not read its input.
             () = output.closed() => Err(Gone),
         };
@@ -199,7 +211,7 @@ async fn pass_input(
                 }
             }
             // The manager sends the start only once, and a newer one may send messages that this agent does not know.
-            Some(Kind::Start(_)) | None => {}
+            Some(_) | None => {}
         }
     }
     Ended::Gone

@@ -16,6 +16,7 @@ mod cause;
 mod check;
 mod connection;
 mod connector;
+mod copier;
 mod description;
 mod diagnosis;
 mod executor;

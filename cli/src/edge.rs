@@ -170,6 +170,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             return one_thread()?
                 .block_on(async { commands::logs::run(command, &target.connect().await?).await });
         }
+        Command::Cp(args) => {
+            return one_thread()?.block_on(commands::cp::run(args, &target));
+        }
         Command::Exec(args) => {
             return one_thread()?.block_on(async {
                 commands::stack::exec(args, Prefer::Cluster, &target.connect().await?).await

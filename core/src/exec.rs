@@ -8,7 +8,7 @@ use crate::state::State;
 /// The task for a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Chosen<'a> {
-    /// The task, which is running.
+    /// The task. For a command, it is running.
     pub task: &'a Task,
     /// Its node, which is ready.
     pub node: &'a Node,
@@ -94,6 +94,38 @@ pub fn choose<'a>(
     })
 }
 
+/// Chooses the task whose files a user copies: as [`choose`], or else the latest task that has had a container.
+///
+/// # Errors
+/// [`NoTask`] if there is none, or if its node is not ready. An earlier task would have outdated files.
+pub fn choose_for_copy<'a>(
+    state: &'a State,
+    named: &[&'a Task],
+    near: &NodeId,
+    target: &str,
+) -> Result<Chosen<'a>, NoTask> {
+    let none_running = match choose(state, named, near, target) {
+        Err(error @ (NoTask::NotRunning { .. } | NoTask::NoneRunning(_))) => error,
+        other => return other,
+    };
+    let started = named.iter().filter(|task| task.status.container.is_some());
+    let placed = started.filter_map(|task| Some((*task, state.node(task.node.as_ref()?)?)));
+    let latest = placed.max_by_key(|(task, _)| (task.created_at, Reverse(task.slot), &task.id));
+    let (task, node) = latest.ok_or(none_running)?;
+    if node.status.state != NodeState::Ready {
+        return Err(NoTask::Away {
+            task: task.name(),
+            node: node.description.hostname.clone(),
+            state: node.status.state,
+        });
+    }
+    Ok(Chosen {
+        task,
+        node,
+        candidates: 1,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,6 +198,33 @@ mod tests {
         let expected = "task ng.1 cannot be reached: node n";
         assert!(found.starts_with(expected), "{found}");
         assert!(found.ends_with(" is not available (unknown)"), "{found}");
+    }
+
+    #[test]
+    fn files_come_from_a_running_task_or_else_from_the_latest_container() {
+        let mut world = world();
+        let mut tasks = world.members();
+        tasks.sort_by_key(|task| task.slot);
+        let check = |world: &World, tasks: &[Task]| {
+            let named = Vec::from_iter(tasks);
+            let chosen = choose_for_copy(&world.state, &named, &node_id(9), "ng");
+            chosen.map_or_else(|error| error.to_string(), |chosen| chosen.task.name())
+        };
+        world.pass(std::time::Duration::from_secs(1));
+        for task in &mut tasks {
+            task.status.container = Some(crate::model::ContainerStatus::default());
+            task.status.state = TaskState::Complete;
+        }
+        tasks[1].status.state = TaskState::Running;
+        tasks[2].created_at = world.now;
+        assert_eq!(check(&world, &tasks), "ng.2");
+        tasks[1].status.state = TaskState::Failed;
+        assert_eq!(check(&world, &tasks), "ng.3");
+        tasks[2].status.container = None;
+        assert_eq!(check(&world, &tasks), "ng.1");
+        assert!(check(&world, &tasks[2..3]).starts_with("task ng.3 is not running"));
+        (1..=3).for_each(|node| world.node_is(node, NodeState::Unknown));
+        assert!(check(&world, &tasks).starts_with("task ng.1 cannot be reached"));
     }
 
     #[test]

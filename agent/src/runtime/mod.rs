@@ -4,6 +4,7 @@
 //! crash at any time. Events only say that something has changed, not what. So a lost or duplicated event costs at
 //! most one additional inspection.
 
+pub mod copy;
 mod cpu_quota;
 pub mod docker;
 pub mod exec;
@@ -191,6 +192,19 @@ pub trait Runtime: Send + Sync {
         task: &TaskId,
         query: LogQuery,
     ) -> BoxStream<'static, Result<LogLine, RuntimeError>>;
+
+    /// Gives access to the files of the task's container, which need not be running.
+    fn container_files<'a>(
+        &'a self,
+        _scope: &'a Scope,
+        _task: &'a TaskId,
+    ) -> BoxFuture<'a, Result<Box<dyn copy::ContainerFiles>, RuntimeError>> {
+        let reason =
+            "the task is a process without a container: copy the files of its host instead";
+        Box::pin(std::future::ready(Err(RuntimeError::Refused(
+            reason.to_owned(),
+        ))))
+    }
 
     /// Runs another command in the task's container, which must be running. A command that does not exist is started
     /// all the same: it ends with code 126 or 127, and its output contains the reason.

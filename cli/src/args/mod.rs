@@ -7,6 +7,7 @@ mod backup_schedule;
 mod certificate;
 mod cluster;
 mod cluster_backup;
+mod cp;
 mod engine;
 mod events;
 mod examples;
@@ -45,6 +46,7 @@ pub(crate) use backup_schedule::BackupsCommand;
 pub(crate) use certificate::{AuthorityArgs, CertificateCommand, RenewArgs};
 pub(crate) use cluster::{ClusterCommand, ClusterUpdateArgs, JoinTokenArgs, RoleArg};
 pub(crate) use cluster_backup::{ClusterBackupArgs, ClusterRestoreArgs};
+pub(crate) use cp::CpArgs;
 pub(crate) use engine::{EngineEditFlags, EngineFlags, NewEngineFlags};
 pub(crate) use events::EventsArgs;
 pub(crate) use examples::with_examples;
@@ -221,6 +223,11 @@ pub(crate) enum Command {
     /// With a terminal (-it), ctrl-c goes to the command. Without one, it ends only this client: the
     /// command gets the end of its input, and continues to run in the container, as in Docker.
     Exec(ExecArgs),
+    /// Copy files between this computer and the container of a task, on any node
+    ///
+    /// The rules are those of `docker cp`. The image needs no shell and no tar. If no task of the
+    /// service is running, the latest container is used.
+    Cp(CpArgs),
     /// Print a shell completion script
     Completion(CompletionArgs),
     /// Show or restart this node's balancer, or run a stand-alone balancer

@@ -144,7 +144,7 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             Some(Output::End(end)) => return Ok(exit_code(&end)),
             Some(Output::Failure(reason)) => return Err(ClientError::Refused(reason).into()),
             // A newer daemon may send messages that this version does not know.
-            Some(Output::Ticket(_)) | None => Ok(()),
+            Some(Output::Ticket(_) | Output::Path(_)) | None => Ok(()),
         };
         match written {
             // The reader of the output has gone (`… | head -1`).

@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 pub(crate) mod cluster_backup;
 pub(crate) mod context;
 mod copies;
+pub(crate) mod cp;
 mod create;
 mod deploy;
 pub(crate) mod doctor;

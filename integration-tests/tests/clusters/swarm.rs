@@ -5,6 +5,7 @@
 
 mod by_hand;
 mod containers;
+mod cp;
 mod exec;
 mod joining;
 mod leader;

@@ -1,4 +1,4 @@
-//! The service `Exec`: runs commands in containers on any node.
+//! The service `Exec`: runs commands in containers on any node, and copies files from and to them.
 //!
 //! ```text
 //!  command line ──Run──▶ this manager ──ticket──▶ (own session | AskAgent) ──▶ agent
@@ -169,19 +169,28 @@ impl Exec for ExecService {
             )));
         };
         let first = first(&mut input).await?;
-        let Some(exec_input::Kind::Start(mut start)) = first.and_then(|first| first.kind) else {
-            return Err(Status::invalid_argument(
-                "the first message must start a command",
-            ));
-        };
+        let mut start = first.unwrap_or_default();
         if !is_current(&self.raft, &self.dialer).await {
             tracing::debug!("the task for a command is chosen from a state that may be outdated");
         }
         let state = self.raft.state();
-        let chosen = target::choose(&state, &start.target, &self.node)?;
+        let (chosen, name) = match &mut start.kind {
+            Some(exec_input::Kind::Start(command)) => (
+                target::choose(&state, &command.target, &self.node)?,
+                &mut command.target,
+            ),
+            Some(exec_input::Kind::Copy(name)) => {
+                (target::choose_for_copy(&state, name, &self.node)?, name)
+            }
+            _ => {
+                return Err(Status::invalid_argument(
+                    "the first message must start a command",
+                ));
+            }
+        };
+        *name = chosen.task.id.to_string();
         let hostname = chosen.node.description.hostname.clone();
         let agent = self.connect(&chosen.node.id, &hostname).await?;
-        start.target = chosen.task.id.to_string();
         let (output, receiver) = mpsc::channel(WAITING);
         let relay = Relay {
             input,

@@ -23,7 +23,7 @@ pub(super) struct Relay {
 impl Relay {
     /// Runs until the command has ended or the client has disconnected. Each direction waits for its receiver without
     /// delaying the other one.
-    pub(super) async fn run(self, start: v1::ExecStart, place: v1::ExecPlace) {
+    pub(super) async fn run(self, start: v1::ExecInput, place: v1::ExecPlace) {
         let Self {
             mut input,
             output,
@@ -33,10 +33,11 @@ impl Relay {
             },
             hostname,
         } = self;
+        let consequence = match start.kind {
+            Some(exec_input::Kind::Copy(_)) => "the copy is incomplete",
+            _ => "the command may still run",
+        };
         let to_agent = async {
-            let start = v1::ExecInput {
-                kind: Some(exec_input::Kind::Start(start)),
-            };
             let mut next = Some(start);
             while let Some(message) = next {
                 if replies.send(Ok(message)).await.is_err() {
@@ -58,7 +59,7 @@ impl Relay {
                 next = match messages.message().await {
                     Ok(Some(message)) => Ok(message),
                     Ok(None) | Err(_) => Err(Status::unavailable(format!(
-                        "the connection to node {hostname} broke: the command may still run"
+                        "the connection to node {hostname} broke: {consequence}"
                     ))),
                 };
             }

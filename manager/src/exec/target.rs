@@ -7,6 +7,9 @@ use tonic::{Code, Status};
 
 use crate::control::resolve;
 
+/// Agents that support this schema can copy files.
+const COPY_SCHEMA: u32 = 2;
+
 /// Chooses the task for a command. `text` names a service, a task, or a slot (`service.slot`), in this order.
 pub(super) fn choose<'a>(
     state: &'a State,
@@ -16,6 +19,24 @@ pub(super) fn choose<'a>(
     let named = named(state, text)?;
     exec::choose(state, &named, near, text)
         .map_err(|error| Status::failed_precondition(error.to_string()))
+}
+
+/// As [`choose`], for a copy of files.
+pub(super) fn choose_for_copy<'a>(
+    state: &'a State,
+    text: &str,
+    near: &NodeId,
+) -> Result<Chosen<'a>, Status> {
+    let named = named(state, text)?;
+    let chosen = exec::choose_for_copy(state, &named, near, text)
+        .map_err(|error| Status::failed_precondition(error.to_string()))?;
+    if chosen.node.description.schema < COPY_SCHEMA {
+        return Err(Status::failed_precondition(format!(
+            "node {} runs a version of swarmlet that cannot copy files: upgrade it, or run `docker cp` there",
+            chosen.node.description.hostname
+        )));
+    }
+    Ok(chosen)
 }
 
 fn named<'a>(state: &'a State, text: &str) -> Result<Vec<&'a Task>, Status> {

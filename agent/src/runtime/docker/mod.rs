@@ -6,6 +6,7 @@
 
 mod attach;
 mod cache;
+mod copy;
 mod create;
 mod creations;
 mod events;
@@ -54,6 +55,7 @@ use self::identity::Identities;
 use self::inspect::Inspections;
 use self::kills::Kills;
 use self::pulls::Pulls;
+use super::copy::ContainerFiles;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
 use super::log::{LogLine, LogQuery};
@@ -378,6 +380,14 @@ impl Runtime for DockerRuntime {
         query: LogQuery,
     ) -> BoxStream<'static, Result<LogLine, RuntimeError>> {
         log::stream(self.clone(), scope, task, query)
+    }
+
+    fn container_files<'a>(
+        &'a self,
+        scope: &'a Scope,
+        task: &'a TaskId,
+    ) -> BoxFuture<'a, Result<Box<dyn ContainerFiles>, RuntimeError>> {
+        self.open_files(scope, task).boxed()
     }
 
     fn exec<'a>(

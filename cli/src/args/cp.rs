@@ -1,0 +1,24 @@
+//! `cp`.
+
+use clap::Args;
+
+/// `swarmlet cp`.
+#[derive(Debug, Args)]
+pub(crate) struct CpArgs {
+    /// Give the files that are copied into a container to its user
+    #[arg(short, long)]
+    pub(crate) archive: bool,
+    /// If SOURCE is a symbolic link, copy its target
+    #[arg(short = 'L', long)]
+    pub(crate) follow_link: bool,
+    /// Do not print which task was used
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// SERVICE:PATH, TASK:PATH, a local path, or - for a tar archive on standard input. DIR/. copies
+    /// only the content of a directory
+    #[arg(value_name = "SOURCE")]
+    pub(crate) source: String,
+    /// A local path, SERVICE:PATH, TASK:PATH, or - for a tar archive on standard output
+    #[arg(value_name = "DESTINATION")]
+    pub(crate) destination: String,
+}
