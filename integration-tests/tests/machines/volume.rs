@@ -30,7 +30,7 @@ pub(crate) fn is_restored_and_moved(laptop: &Laptop) -> Result<()> {
 
     laptop.done("swarmlet volume backup files files.backup")?;
     first.done(&format!("{ENTER}; rm program null holes"))?;
-    laptop.done("swarmlet volume restore files files.backup")?;
+    laptop.done("swarmlet volume restore --yes files files.backup")?;
     let restored = describe(first)?;
     ensure!(
         restored == expected,
