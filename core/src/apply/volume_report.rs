@@ -8,6 +8,7 @@ use crate::changed::Changed;
 use crate::model::{
     NodeId, NodeVolumes, ReportedVolume, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
 };
+use crate::rules::volume::heir;
 use crate::state::State;
 
 pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -> Outcome {
@@ -92,21 +93,12 @@ fn note_losses(state: &mut State, change: Change, node: &NodeId) -> Vec<Changed>
     lost.into_iter().flat_map(give).collect()
 }
 
-/// Moves the records of removed nodes to their hosts' new nodes. The identity alone is not enough, because a clone of
-/// a disk has it, too, with older data.
+/// Moves the records of removed nodes to their hosts' new nodes.
 pub(super) fn adopt(state: &mut State, change: Change) -> Vec<Changed> {
-    let heir = |volume: &Volume| {
-        let identity = volume.identity.as_deref().unwrap_or_default();
-        let mut heirs = state.copies_of(&volume.name).filter(|(node, copy)| {
-            node.description.hostname == volume.hostname && copy.is(identity)
-        });
-        let (node, copy) = heirs.next().filter(|_| heirs.next().is_none())?;
-        Some((node.id.clone(), copy.clone()))
-    };
-    let orphans = state
-        .volumes()
-        .filter(|it| !it.is_per_node && state.node(&it.node).is_none());
-    let found: Vec<(NodeId, ReportedVolume)> = orphans.filter_map(heir).collect();
+    let heirs = state.volumes().filter_map(|volume| heir(state, volume));
+    let found: Vec<_> = heirs
+        .map(|(node, copy)| (node.id.clone(), copy.clone()))
+        .collect();
     let give = |(node, copy): (NodeId, ReportedVolume)| {
         volume::give(state, change, &copy.name, &node, &copy.identity)
     };

@@ -1,6 +1,6 @@
 //! Keeps tasks on the node that has the data of their volumes.
 
-use crate::model::{NodeId, NodeState, Task, Volume};
+use crate::model::{Node, NodeId, NodeState, ReportedVolume, Task, Volume};
 use crate::state::State;
 
 /// Whether no other node has the data of the task's volumes.
@@ -12,6 +12,22 @@ pub(crate) fn may_run_on(state: &State, node: &NodeId, task: &Task) -> bool {
     let volumes = task.volumes();
     let mut known = volumes.iter().filter_map(|name| state.volume(name));
     known.all(|volume| volume.is_per_node || volume.node == *node)
+}
+
+/// The new node of a host whose old node had a volume and was removed. The identity alone is not enough, because a
+/// clone of a disk has it, too, with older data.
+pub(crate) fn heir<'a>(
+    state: &'a State,
+    volume: &Volume,
+) -> Option<(&'a Node, &'a ReportedVolume)> {
+    if volume.is_per_node || state.node(&volume.node).is_some() {
+        return None;
+    }
+    let identity = volume.identity.as_deref().unwrap_or_default();
+    let copies = state.copies_of(&volume.name);
+    let mut heirs = copies
+        .filter(|(node, copy)| node.description.hostname == volume.hostname && copy.is(identity));
+    heirs.next().filter(|_| heirs.next().is_none())
 }
 
 /// Finds a task that may have a volume mounted.

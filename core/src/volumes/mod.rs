@@ -48,6 +48,7 @@ use crate::command::Command;
 use crate::model::{
     Node, NodeId, NodeVolumes, ReportedVolume, Volume, VolumeList, VolumeRemoval, VolumeReport,
 };
+use crate::rules::volume::heir;
 use crate::state::State;
 
 /// Whether the node of a record has the recorded copy.
@@ -124,7 +125,10 @@ pub fn report(state: &State, node: &NodeId, list: &VolumeList) -> Option<Command
         && report.present.is_empty()
         && report.gone.is_empty()
         && report.refused.is_empty();
-    (!is_known).then(|| Command::ReportVolumes(Box::new(report)))
+    // A restore may add a record after the node has reported its volume.
+    let mut heirs = state.volumes().filter_map(|volume| heir(state, volume));
+    (!is_known || heirs.any(|(heir, _)| heir.id == *node))
+        .then(|| Command::ReportVolumes(Box::new(report)))
 }
 
 /// The volumes of a node, unless it has not reported them since the cluster was restored.

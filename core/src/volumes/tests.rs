@@ -245,6 +245,16 @@ fn only_the_same_host_with_the_same_volume_is_adopted() {
 }
 
 #[test]
+fn a_record_from_a_backup_is_adopted_although_no_volume_has_changed() {
+    let mut world = World::new(1);
+    has(&mut world, 1, &[plain("data", "1")]);
+    world.ok(Command::UseVolume(copy(1, "1")));
+    Arc::make_mut(world.state.volumes.get_mut("data").unwrap()).node = node_id(9);
+    has(&mut world, 1, &[plain("data", "1")]);
+    assert_eq!(place(&mut world), Ok(node_id(1)));
+}
+
+#[test]
 fn only_a_left_over_copy_is_removed() {
     let mut world = World::new(2);
     has(&mut world, 1, &[plain("data", "1")]);
