@@ -11,6 +11,7 @@ mod host;
 mod joining;
 mod node;
 mod ports;
+mod services;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -10,7 +10,7 @@ use swarmlet_core::model::{
 use swarmlet_proto::{clock, v1};
 use tokio::time::timeout;
 
-use super::{Case, Finding, ports};
+use super::{Case, Finding, ports, services};
 use crate::client::{Client, ClientError, call_within, read};
 
 const DAEMON: &str = "daemon";
@@ -20,6 +20,9 @@ const DEADLINE: Duration = Duration::from_secs(3);
 
 /// Deadline for the list of nodes; the managers may have to elect a leader first.
 const NODES_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The same for a node that is known to have a problem. If it is cut off, a longer wait only delays the diagnosis.
+const TROUBLED_DEADLINE: Duration = Duration::from_secs(2);
 
 /// What a running daemon says.
 pub(super) struct Answer {
@@ -154,25 +157,29 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             Err(error) => findings.push(Finding::problem("cluster", error.to_string(), "")),
         }
     }
-    let mut closed = Vec::new();
+    let own = NodeId::parse(&info.node_id).ok();
+    let is_here = |found: &NodeProblem| {
+        own.as_ref()
+            .is_some_and(|own| found.problem.kind.concerns(&found.at, own))
+    };
+    let mut of_services = Vec::new();
     if info.role == "manager" {
-        let nodes = timeout(NODES_DEADLINE, client.nodes()).await;
-        match nodes {
+        let deadline = match known.iter().any(is_here) {
+            true => TROUBLED_DEADLINE,
+            false => NODES_DEADLINE,
+        };
+        match timeout(deadline, client.nodes()).await {
             Ok(Ok(nodes)) => {
                 let found = cluster(&nodes, &mut known);
                 findings.extend(found.into_iter().map(Finding::elsewhere));
-                closed = closed_ports(client, &nodes).await;
+                of_services = check_services(client, &nodes).await;
             }
             Ok(Err(error)) => findings.push(no_managers(&error.to_string())),
             Err(_) => findings.push(no_managers("the managers do not respond")),
         }
     }
-    let own = NodeId::parse(&info.node_id).ok();
-    let (here, elsewhere): (Vec<_>, Vec<_>) = known.into_iter().partition(|found| {
-        own.as_ref()
-            .is_some_and(|own| found.problem.kind.concerns(&found.at, own))
-    });
-    if here.is_empty() && elsewhere.is_empty() && closed.is_empty() {
+    let (here, elsewhere): (Vec<_>, Vec<_>) = known.into_iter().partition(is_here);
+    if here.is_empty() && elsewhere.is_empty() && of_services.is_empty() {
         findings.push(Finding::ok("cluster", "no known problems"));
     }
     for found in here.iter().chain(&elsewhere) {
@@ -183,18 +190,24 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             ..Finding::problem(kind.name(), what, remedy)
         });
     }
-    findings.extend(closed.into_iter().map(Finding::elsewhere));
+    findings.extend(of_services.into_iter().map(Finding::elsewhere));
     findings
 }
 
-async fn closed_ports(client: &Client, nodes: &[(Node, String)]) -> Vec<Finding> {
-    let reason = match timeout(NODES_DEADLINE, client.tasks("", "")).await {
-        Ok(Ok(tasks)) => return ports::closed(&tasks, nodes, clock::now()),
+async fn check_services(client: &Client, nodes: &[(Node, String)]) -> Vec<Finding> {
+    let lists =
+        async { Ok::<_, ClientError>((client.services().await?, client.tasks("", "").await?)) };
+    let reason = match timeout(NODES_DEADLINE, lists).await {
+        Ok(Ok((all, tasks))) => {
+            let mut findings = ports::closed(&tasks, nodes, clock::now());
+            findings.extend(services::troubled(&all, &tasks, nodes, clock::now()));
+            return findings;
+        }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the managers do not respond".to_owned(),
     };
     let found = format!("cannot list the tasks: {reason}");
-    vec![Finding::warning("ports", found, "try again in a moment")]
+    vec![Finding::warning("services", found, "try again in a moment")]
 }
 
 /// The finding for a node that its swarm has removed. Its knowledge of the other nodes is
