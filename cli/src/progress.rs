@@ -29,6 +29,9 @@ use source::{Answer, Question, Source};
 /// The shortest time between two questions to the leader.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// The longest one. Several long deployments would otherwise keep a small manager busy with their questions.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
 /// How long a deployment that no command waits for may wait for a node. A group of hosts needs minutes to grow.
 const DETACHED_PATIENCE: Duration = Duration::from_secs(10 * 60);
 
@@ -283,7 +286,7 @@ impl Waiting<'_> {
         is_over: impl Fn(&Answer) -> bool,
         display: &mut Display,
     ) -> Result<Answer> {
-        let mut source = Source::default();
+        let (mut source, began) = (Source::default(), Instant::now());
         loop {
             let asked = Instant::now();
             let answer = source.ask(self.client, &question).await?;
@@ -294,8 +297,10 @@ impl Waiting<'_> {
             if is_over(&answer) {
                 return Ok(answer);
             }
-            // A manager that needs long for an answer gets as much time for its other work.
-            sleep(PAUSE.max(asked.elapsed().min(PAUSE * 10))).await;
+            // A manager that needs long for an answer gets as much time for its other work. Otherwise the pause adds
+            // at most 2 % to the wait.
+            let pause = asked.elapsed().max(began.elapsed() / 50);
+            sleep(pause.clamp(PAUSE, MAX_PAUSE)).await;
         }
     }
 }
