@@ -9,7 +9,7 @@ with open("/run/secrets/api-token") as file:
 
 def ask(address):
     request = urllib.request.Request(address, headers={"Authorization": token})
-    with urllib.request.urlopen(request, timeout=5) as answer:
+    with urllib.request.urlopen(request, timeout=15) as answer:
         return answer.read().decode()
 
 

@@ -14,7 +14,7 @@ mod unchanged;
 use std::{fs, path::Path, thread, time::Duration, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::Load;
+use swarmlet_integration_tests::{Load, alone};
 
 use application::Application;
 
@@ -101,7 +101,8 @@ fn update_under_load(application: &Application<'_>) -> Result<()> {
     let deployed = application.deploy();
     let report = load.stop()?;
     deployed?;
-    ensure!(report.failed() == 0, "{}", report.to_json());
+    let logs = || cluster.swarmlet(&["stack", "logs", "--tail", "30", application.name]);
+    ensure!(report.failed() == 0, "{}\n{}", report.to_json(), logs()?);
     ensure!(report.answered() > 0, "no requests during the update");
     eprintln!("{}: {} requests", application.name, report.answered());
     application.says(expected)
@@ -145,6 +146,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 #[test]
 fn five_applications_keep_working() {
+    // Beside another test, requests take almost as long as the drain timeout.
+    let _alone = alone().unwrap();
     let cluster = Cluster::with_programs().unwrap();
     cluster.make_swarm(3).unwrap();
     let files = cluster.hosts[0].namespace().directory().join("files");

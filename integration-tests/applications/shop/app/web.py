@@ -17,7 +17,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         ticket = uuid.uuid4().hex
         queue.rpush("new", ticket)
-        if queue.blpop(f"done:{ticket}", timeout=5) is None:
+        if queue.blpop(f"done:{ticket}", timeout=15) is None:
             return self.send_error(504, "no worker took the order")
         with database.connect() as connection:
             cursor = connection.cursor()

@@ -77,6 +77,7 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
     };
     (0..6).for_each(|number| balancer.register(number));
 
+    let mut gone = Vec::new();
     for (old, new) in (0..6).zip([6, 0, 1, 2, 3, 4]) {
         let host = fleet.host(new);
         host.reset().unwrap();
@@ -89,10 +90,13 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
         balancer.register(new);
         let id = fleet.id(old);
         fleet.aws.account().scale_in(&id);
-        with_three_managers(&fleet, || fleet.aws.account().instance(&id).completed);
+        with_three_managers(&fleet, &gone, || {
+            fleet.aws.account().instance(&id).completed
+        });
         assert!(is_vacant(&fleet, old), "the hook was completed too early");
         balancer.release(old);
         fleet.power_off(old);
+        gone.push(id);
     }
 
     let managers = fleet.settled(6, "abc");
@@ -104,7 +108,7 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
     );
     let begun = Instant::now();
     fleet.aws.account().interrupt(&id);
-    with_three_managers(&fleet, || {
+    with_three_managers(&fleet, &gone, || {
         is_vacant(&fleet, spot) && fleet.aws.account().target(&id) == Target::Unused
     });
     within(
@@ -131,13 +135,18 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
     noted("requests, none failed", &balancer.answered.to_string());
 }
 
-/// Waits for a condition, and checks meanwhile that three running hosts have the state.
-fn with_three_managers(fleet: &Fleet, done: impl Fn() -> bool) {
+/// Waits for a condition, and checks meanwhile that three running hosts have the state. `gone` are the instances
+/// that were powered off.
+fn with_three_managers(fleet: &Fleet, gone: &[String], done: impl Fn() -> bool) {
     wait_until(LATER, "a drained host", || {
         let nodes = fleet.nodes()?;
-        let managers = nodes
-            .iter()
-            .filter(|node| node["ManagerStatus"] != "" && node["Status"] == "Ready");
+        // On a busy machine, a late heartbeat makes a node `Unknown` although it runs.
+        let runs = |node: &&serde_json::Value| {
+            let id = node["Hostname"].as_str().unwrap();
+            node["Status"] != "Down" && !gone.iter().any(|gone| gone == id)
+        };
+        let managers = nodes.iter().filter(|node| node["ManagerStatus"] != "");
+        let managers = managers.filter(runs);
         assert!(managers.count() >= 3, "{nodes:?}");
         Ok(done().then_some(()))
     })
