@@ -14,6 +14,7 @@ mod node;
 mod notifications;
 mod ports;
 mod private;
+mod services;
 
 use std::net::SocketAddr;
 use std::path::Path;
