@@ -143,7 +143,6 @@ impl Inner {
         Fetcher {
             raft: self.raft.clone(),
             volumes: self.volumes.clone(),
-            node: self.identities.identity().node.clone(),
             failures: self.return_failures.clone(),
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_sets::Item;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Location, LostVolume, NodeId};
+use swarmlet_core::model::{Location, LostVolume};
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
 use tokio::time::{Instant, sleep};
@@ -42,8 +42,6 @@ struct Failure {
 pub(crate) struct Fetcher {
     pub(crate) raft: Raft,
     pub(crate) volumes: Volumes,
-    /// This manager's node, which gets the data.
-    pub(crate) node: NodeId,
     pub(crate) failures: Failures,
 }
 
@@ -137,15 +135,12 @@ impl Fetcher {
         let (store, item) = (Store::from_environment(), Item::Volume(lost.name.clone()));
         let found = store.find(&prefix, &item, Some(&cluster.id)).await;
         let download = store.get(&found.map_err(text)?).await.map_err(text)?;
-        // S3 may have been slow, and another restore may have given the volume to this node meanwhile.
+        // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
         let now = self.raft.state();
         if !next_return(&now).any(|next| next == NextReturn::Restore(lost)) {
             return Ok(());
         }
-        let request = VolumeRestore {
-            node: Some(self.node.to_string()),
-            ..VolumeRestore::of(&lost.name)
-        };
+        let request = VolumeRestore::of(&lost.name);
         let done = self.volumes.restore(&request, &key, download.blocking());
         let done = done.await.map_err(text)?;
         tracing::warn!("{}", done.summary);

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::RestoreError;
-use crate::model::{Cluster, LostVolume, Node, NodeState, Returning, Timestamp, Version};
+use crate::model::{
+    Cluster, LostVolume, Node, NodeState, NodeStatus, Returning, Timestamp, Version,
+};
 use crate::recovery::{self, Survivor};
 use crate::state::State;
 
@@ -46,12 +48,7 @@ pub fn on_new_host(
     state.cluster = Some(Arc::new(cluster));
     state.staged.clear();
     for node in state.nodes.values_mut() {
-        if node.status.state == NodeState::Ready {
-            let status = &mut Arc::make_mut(node).status;
-            status.state = NodeState::Unknown;
-            status.since = now;
-            status.message = "the node has not reported since the restore".to_owned();
-        }
+        await_report(Arc::make_mut(node), &host, now);
     }
     (host.version, host.created_at, host.status.since) = (Version::default(), now, now);
     let survivor = Survivor {
@@ -71,6 +68,26 @@ pub fn on_new_host(
             .to_owned();
     }
     Ok(state)
+}
+
+/// What the backup says about a node's health is outdated.
+fn await_report(node: &mut Node, host: &Node, now: Timestamp) {
+    let place = |node: &Node| (node.description.address, node.description.task_ports);
+    let (state, message) = match node.status.state {
+        // Probes would reach the new host, and take the old one for a host whose containers still run.
+        _ if place(node) == place(host) => (NodeState::Down, "the restored host has its address"),
+        NodeState::Ready => (
+            NodeState::Unknown,
+            "the node has not reported since the restore",
+        ),
+        NodeState::Unknown | NodeState::Down => return,
+    };
+    node.problems.clear();
+    node.status = NodeStatus {
+        state,
+        message: message.to_owned(),
+        since: now,
+    };
 }
 
 fn returning(backup: &State, set: &str, names: &[String]) -> Option<Returning> {
