@@ -40,6 +40,10 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
             any(gate::control).with_state(views.clone()),
         )
         .route(
+            "/swarmlet.v1.BackupSchedules/{method}",
+            any(gate::control).with_state(views.clone()),
+        )
+        .route(
             "/swarmlet.v1.Notifications/{method}",
             any(gate::control).with_state(views.clone()),
         )
