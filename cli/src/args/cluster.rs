@@ -38,7 +38,7 @@ pub(crate) struct ClusterUpdateArgs {
     /// IPv4 block from which new networks get their subnets; existing networks keep theirs
     #[arg(long, value_name = "CIDR", value_parser = crate::values::address_pool)]
     pub(crate) default_addr_pool: Option<Cidr>,
-    /// Post failures as JSON to this URL, such as a webhook of Slack; `-` reads it from standard input, `off` stops
+    /// Post failures as JSON to this URL, such as a webhook of Slack; `-` reads it from standard input, `none` stops
     #[arg(long, value_name = "URL")]
     pub(crate) notify: Option<String>,
     /// Post a test message, and show the result

@@ -17,7 +17,7 @@ const MAX_INPUT_BYTES: u64 = 8192;
 /// An error for the user.
 pub(super) async fn set(given: &str, client: &Client) -> Result<()> {
     let url = match given {
-        "off" => None,
+        "none" => None,
         "-" => {
             let mut text = String::new();
             let read = stdin().take(MAX_INPUT_BYTES).read_to_string(&mut text);

@@ -144,7 +144,7 @@ fn the_url_is_set_tested_and_removed_and_never_shown() {
     }
 
     for _ in 0..2 {
-        let said = cluster.ok(1, &words("cluster update --notify off")).stdout;
+        let said = cluster.ok(1, &words("cluster update --notify none")).stdout;
         assert_eq!(said, "Notifications are off.\n");
     }
     refused("--notify-test", "notifications are off");

@@ -23,7 +23,7 @@ pub(super) fn parse(url: &[u8]) -> Result<Uri, String> {
     if url.len() > MAX_URL_BYTES {
         return Err(invalid(&format!("at most {MAX_URL_BYTES} bytes")));
     }
-    let usual = || invalid("https://HOST/PATH, http://HOST/PATH or `off`");
+    let usual = || invalid("https://HOST/PATH, http://HOST/PATH or `none`");
     let parsed = Uri::try_from(url).map_err(|_| usual())?;
     let (Some("http" | "https"), Some(authority)) = (parsed.scheme_str(), parsed.authority())
     else {

@@ -65,9 +65,15 @@ impl Firewall {
 
 /// Adds the rules that these bridges need, and removes swarmlet's other rules.
 fn update(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
-    // Without iptables, ufw and Docker do not work either.
-    let Some(listed) = iptables(chain, "-S", "")? else {
-        return Ok(());
+    let is_unused = matches!(chain, Chain::Host | Chain::Broadcast)
+        && !bridges.iter().any(|bridge| bridge.is_internal);
+    let listed = match iptables(chain, "-S", "") {
+        Ok(Some(listed)) => listed,
+        // Without iptables, ufw and Docker do not work either.
+        Ok(None) => return Ok(()),
+        // Another program may have a rule here that iptables cannot read.
+        Err(_) if is_unused => return Ok(()),
+        Err(error) => return Err(error),
     };
     let wanted = chain.wanted(&listed, bridges);
     let present: Vec<_> = own(&listed).collect();
