@@ -211,12 +211,11 @@ mod tests {
     }
 
     #[test]
-    fn a_database_runs_until_its_move_unless_the_host_has_a_deadline() {
+    fn a_volume_without_a_target_keeps_its_task_running_and_the_hook_open() {
         let mut world = world(1);
         let task = world.members()[0].id.clone();
         world.notice(1, Some(NoticeKind::Termination));
         world.settle();
-        assert_eq!(world.members().len(), 1);
         assert!(world.state.task(&task).unwrap().is_member());
         let Step::Stuck { volume, reason } = &after(&world, &[])[0] else {
             panic!("there is no other node");

@@ -32,9 +32,7 @@ use std::time::Duration;
 
 use crate::command::Command;
 use crate::decision::{Decision, Effect};
-use crate::model::{
-    Availability, Node, NodeState, Notice, NoticeKind, RuntimeKind, Task, Timestamp, cut,
-};
+use crate::model::{Availability, Node, NodeState, Notice, NoticeKind, Task, Timestamp, cut};
 use crate::state::State;
 
 /// A node writes the reason, and every manager stores it.
@@ -85,15 +83,6 @@ fn availability(state: &State, node: &Node, kind: NoticeKind) -> Availability {
 #[must_use]
 pub fn is_vacant(state: &State, node: &Node) -> bool {
     node.manager.is_none() && !state.tasks_on(&node.id).any(Task::is_live)
-}
-
-/// Whether a task keeps running on a drained node until its volumes have moved, which [`evacuation`](crate::evacuation)
-/// arranges. It could start nowhere else before. With a deadline, it stops at once, so that one pass copies all data.
-pub(crate) fn awaits_move(node: &Node, task: &Task) -> bool {
-    let notice = node.lifecycle.notice.as_ref();
-    notice.is_some_and(|it| it.kind == NoticeKind::Termination && it.deadline.is_none())
-        && node.description.runtime == RuntimeKind::Docker
-        && !task.volumes().is_empty()
 }
 
 /// Whether a task must be told to stop now, so that it gets its grace period before its host stops.

@@ -63,9 +63,7 @@ struct Host {
 impl Host {
     /// Ends when the host has no data, is off, or this manager no longer leads.
     async fn evacuate(self) {
-        if self.is_leader_leaving() {
-            sleep(HANDOVER).await;
-        }
+        let mut has_waited = false;
         let (began, mut failed, mut told) = (Instant::now(), Failed::new(), Vec::new());
         while leads(&self.raft) {
             let state = self.raft.state();
@@ -80,6 +78,10 @@ impl Host {
             }
             for step in evacuation::steps(&state, node, &failed) {
                 match step {
+                    Step::Move { .. } if !has_waited && self.is_leader_leaving() => {
+                        has_waited = true;
+                        sleep(HANDOVER).await;
+                    }
                     Step::Move { volumes, target } => {
                         self.move_to(volumes, target, &mut failed).await
                     }

@@ -4,7 +4,6 @@ use std::fmt;
 
 use super::filter::meets_constraints;
 use crate::model::{Availability, NodeState, Operation, Task};
-use crate::notices;
 use crate::rules::volume::may_run_on;
 use crate::state::State;
 
@@ -51,7 +50,7 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
         Some(Displacement::Down(name))
     } else if let Some(operation) = state.hold_of(task) {
         Some(Displacement::Held(operation))
-    } else if node.spec.availability == Availability::Drain && !notices::awaits_move(node, task) {
+    } else if node.spec.availability == Availability::Drain {
         Some(Displacement::Drained(name))
     } else if !meets_constraints(node, &task.spec) {
         Some(Displacement::Constraint(name))
