@@ -1,5 +1,10 @@
 //! The key of backups, in the text form of age.
 
+#![allow(
+    deprecated,
+    reason = "age prefers post-quantum keys, which its program in Debian 12 and Ubuntu 24.04 cannot read"
+)]
+
 use std::fmt;
 use std::str::FromStr;
 

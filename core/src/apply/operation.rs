@@ -19,8 +19,9 @@ pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outco
         check_free(state, name)?;
     }
     // The clean-up after a failure would undo this operation's installation.
-    let mut others = state.operations();
-    if others.any(|one| !one.is_tidy && one.target == new.target && one.touches(&new.volumes)) {
+    let is_in_the_way =
+        |one: &Operation| !one.is_tidy && one.target == new.target && one.touches(&new.volumes);
+    if state.operations().any(is_in_the_way) {
         return Err(Rejection::OperationUntidy(new.subject()));
     }
     if let Some(target) = new.target.as_ref().filter(|id| state.node(id).is_none()) {
