@@ -59,7 +59,9 @@ fn a_task_waits_for_its_volume_until_the_user_gives_it_up() {
     assert!(given_up.stderr.contains(first.name()), "{given_up:?}");
     wait_until(SOON, "a task on the other worker", || {
         let listed = cluster.swarmlet(&["volume", "ls", "--filter", "name=data"])?;
-        Ok((listed.contains("in use") && !listed.contains(first.name())).then_some(()))
+        let filter = format!("node={}", first.name());
+        let there = cluster.swarmlet(&["volume", "ls", "--quiet", "--filter", &filter])?;
+        Ok((listed.contains("in use") && there.is_empty()).then_some(()))
     })
     .unwrap();
     cluster.hosts.connect(first).unwrap();
