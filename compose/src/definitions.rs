@@ -189,7 +189,7 @@ impl<'a> Definition<'a> {
                         .map(str::to_owned);
                 }
                 "external" => found.external = field.flag().unwrap_or_default(),
-                "labels" => found.labels.extend(field.map()),
+                "labels" => found.labels.extend(field.map_as_written()),
                 _ => match kind {
                     // The settings are read once a service uses the network.
                     Kind::Network if NETWORK.contains(&field.name) || field.name == "driver" => {}
@@ -220,7 +220,7 @@ impl<'a> Definition<'a> {
     fn volume(&mut self, field: &Item<'a>) {
         match field.name {
             "driver" => self.driver.name = field.text().unwrap_or_default().to_owned(),
-            "driver_opts" => self.driver.options = field.map(),
+            "driver_opts" => self.driver.options = field.map_as_written(),
             crate::backup::KEY => {}
             _ => field.unknown(&[&COMMON[..], &VOLUME].concat()),
         }

@@ -256,6 +256,18 @@ impl<'a> Item<'a> {
             .collect()
     }
 
+    /// The same as [`Self::map`], but `True` keeps its case. It is for the settings that a deployment cannot change:
+    /// another reading would refuse a file that an earlier release has deployed.
+    pub(crate) fn map_as_written(&self) -> BTreeMap<String, String> {
+        let mut map = self.map();
+        for entry in self.node.entries() {
+            if let Some(text) = entry.value.text() {
+                map.insert(entry.key.clone(), text.to_owned());
+            }
+        }
+        map
+    }
+
     /// Parses the text; the error of `parse` is reported.
     pub(crate) fn parsed<T, E: Display>(&self, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
         parse(self.text()?).map_err(|error| self.error(error)).ok()
