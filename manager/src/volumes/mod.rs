@@ -18,6 +18,7 @@ mod restore;
 mod service;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
@@ -38,7 +39,6 @@ use crate::control::resolve;
 use crate::current::is_current;
 use crate::dialer::Dialer;
 use crate::raft::Raft;
-use crate::status;
 
 /// Backs up, restores and moves volumes. Clones are handles to the same manager.
 #[derive(Clone)]
@@ -105,7 +105,7 @@ impl Volumes {
     }
 
     /// The state to plan with. If it is outdated, `apply` refuses the plan.
-    async fn current(&self) -> std::sync::Arc<State> {
+    async fn current(&self) -> Arc<State> {
         if !is_current(&self.raft, &self.dialer).await {
             tracing::debug!("an operation is planned with a state that may be outdated");
         }
@@ -127,10 +127,6 @@ impl From<Refused> for VolumeError {
 
 fn failed(reason: impl ToString) -> VolumeError {
     VolumeError::Failed(reason.to_string())
-}
-
-fn failed_by(error: impl std::error::Error) -> VolumeError {
-    VolumeError::Failed(status::chain(&error))
 }
 
 /// Runs code that blocks.
