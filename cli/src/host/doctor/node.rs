@@ -8,7 +8,7 @@ use swarmlet_core::model::{
     Impairment, Node, NodeId, NodeProblem, NodeState, ProblemKind, RuntimeKind,
 };
 use swarmlet_proto::{clock, v1};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Case, Finding, ports, services};
 use crate::client::{Client, ClientError, call_within, read};
@@ -131,9 +131,17 @@ pub(super) async fn absent(case: &Case, socket: &Path) -> Vec<Finding> {
 
 /// Checks a node of a cluster.
 async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
-    let mut local = client.local();
-    let request = local.diagnose(v1::DiagnoseRequest {});
-    let diagnosis = match call_within(DEADLINE, request).await {
+    let own = NodeId::parse(&info.node_id).ok();
+    let is_here = |found: &NodeProblem| {
+        own.as_ref()
+            .is_some_and(|own| found.problem.kind.concerns(&found.at, own))
+    };
+    // This may take seconds, so the diagnosis is read afterwards.
+    let nodes = match info.role.as_str() {
+        "manager" => Some(list_nodes(client, is_here).await),
+        _ => None,
+    };
+    let diagnosis = match diagnose(client).await {
         Ok(diagnosis) => diagnosis,
         Err(error) => {
             let remedy = "restart the daemon: its version may differ from the version of this \
@@ -157,34 +165,18 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             Err(error) => findings.push(Finding::problem("cluster", error.to_string(), "")),
         }
     }
-    let own = NodeId::parse(&info.node_id).ok();
-    let is_here = |found: &NodeProblem| {
-        own.as_ref()
-            .is_some_and(|own| found.problem.kind.concerns(&found.at, own))
-    };
     let mut of_services = Vec::new();
-    if info.role == "manager" {
-        let deadline = match known.iter().any(is_here) {
-            true => TROUBLED_DEADLINE,
-            false => NODES_DEADLINE,
-        };
-        match timeout(deadline, client.nodes()).await {
-            Ok(Ok(nodes)) => {
-                let found = cluster(&nodes, &mut known);
-                findings.extend(found.into_iter().map(Finding::elsewhere));
-                findings.extend(
-                    super::backups::look(client)
-                        .await
-                        .into_iter()
-                        .map(Finding::elsewhere),
-                );
-                of_services = check_services(client, &nodes).await;
-                of_services.extend(super::private::look(client, &nodes).await);
-                findings.extend(super::notifications::look(client).await);
-            }
-            Ok(Err(error)) => findings.push(no_managers(&error.to_string())),
-            Err(_) => findings.push(no_managers("the managers do not respond")),
+    match nodes {
+        Some(Ok(nodes)) => {
+            let mut found = cluster(&nodes, &mut known);
+            found.extend(super::backups::look(client).await);
+            findings.extend(found.into_iter().map(Finding::elsewhere));
+            of_services = check_services(client, &nodes).await;
+            of_services.extend(super::private::look(client, &nodes).await);
+            findings.extend(super::notifications::look(client).await);
         }
+        Some(Err(reason)) => findings.push(no_managers(&reason)),
+        None => {}
     }
     let (here, elsewhere): (Vec<_>, Vec<_>) = known.into_iter().partition(is_here);
     if here.is_empty() && elsewhere.is_empty() && of_services.is_empty() {
@@ -200,6 +192,32 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     }
     findings.extend(of_services.into_iter().map(Finding::elsewhere));
     findings
+}
+
+async fn diagnose(client: &Client) -> Result<v1::DiagnoseResponse, ClientError> {
+    call_within(DEADLINE, client.local().diagnose(v1::DiagnoseRequest {})).await
+}
+
+/// The nodes, or the reason why the managers have not listed them.
+async fn list_nodes(
+    client: &Client,
+    is_here: impl Fn(&NodeProblem) -> bool,
+) -> Result<Vec<(Node, String)>, String> {
+    let troubled = async {
+        sleep(TROUBLED_DEADLINE).await;
+        loop {
+            let problems = diagnose(client).await.unwrap_or_default().problems;
+            let mut problems = problems.into_iter().map(read::<_, NodeProblem>);
+            if problems.any(|found| found.is_ok_and(|found| is_here(&found))) {
+                return;
+            }
+            sleep(TROUBLED_DEADLINE / 8).await;
+        }
+    };
+    tokio::select! {
+        nodes = client.nodes() => nodes.map_err(|error| error.to_string()),
+        _ = timeout(NODES_DEADLINE, troubled) => Err("the managers do not respond".to_owned()),
+    }
 }
 
 async fn check_services(client: &Client, nodes: &[(Node, String)]) -> Vec<Finding> {
