@@ -119,7 +119,8 @@ pub(crate) fn choose(project: &Project<'_>, deployed: &Deployed) -> BTreeMap<Own
         let name = project.service_name(service.name);
         for mount in mounts::listed(&service.with_log(&silent), project) {
             let found = running.get(&(name.as_str(), mount.written.target()));
-            claims.add(service.name, mount, found.copied(), project);
+            let found = found.copied().map(str::to_owned);
+            claims.add(service.name, mount, found.as_deref(), project);
         }
     }
     let mut existing: BTreeSet<&str> = deployed.volumes.iter().map(String::as_str).collect();
