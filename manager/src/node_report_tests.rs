@@ -118,6 +118,8 @@ fn a_batch_survives_the_way_to_another_manager() {
         ]),
         table: Some(table(7)),
         observation: None,
+        // An empty list is a report, too.
+        volumes: Some(swarmlet_core::model::VolumeList::default()),
         clock_ahead_ms: None,
         leaving: true,
         speaker: Some(Speaker {

@@ -150,6 +150,16 @@ fn update(simulation: &mut Simulation, name: &str, words: &[&str]) -> Result<(),
         .map_err(|refusal| refusal.to_string())
 }
 
+fn use_copy(simulation: &mut Simulation, name: &str, node: NodeId) {
+    let reported = simulation.state.reported_volume(&node, name).unwrap();
+    let copy = VolumeCopy {
+        name: name.to_owned(),
+        identity: reported.identity.clone(),
+        node,
+    };
+    simulation.user(Command::UseVolume(Box::new(copy))).unwrap();
+}
+
 impl Player {
     fn line(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -197,21 +207,7 @@ impl Player {
                     writeln!(self.output, "> {line}\nrefused: {refusal}").unwrap();
                 }
             }
-            ["use", name, node] => {
-                let node = node_id(&self.nodes, node);
-                let identity = simulation
-                    .state
-                    .reported_volume(&node, name)
-                    .unwrap()
-                    .identity
-                    .clone();
-                let copy = VolumeCopy {
-                    name: name.to_owned(),
-                    node,
-                    identity,
-                };
-                simulation.user(Command::UseVolume(Box::new(copy))).unwrap();
-            }
+            ["use", name, node] => use_copy(simulation, name, node_id(&self.nodes, node)),
             ["rm", name] => {
                 let id = simulation.service(name).id.clone();
                 simulation.user(Command::RemoveService { id }).unwrap();
