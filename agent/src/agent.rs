@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarmlet_core::endpoints::Table;
 use swarmlet_core::model::{ClusterId, NodeId, NodeProblem, Place, Resources};
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::IdentityStore;
@@ -185,6 +186,27 @@ fn streams(
     )
 }
 
+impl AgentConfig {
+    /// `stored` is the table from the disk, which `vault` has opened.
+    fn router(
+        &self,
+        store: &Store,
+        (vault, stored): (Vault, Option<Arc<Table>>),
+        sink: Arc<dyn TableSink>,
+        worker: &WorkerHandle,
+    ) -> Router {
+        Router {
+            node: self.node.clone(),
+            local: self.local,
+            store: store.clone(),
+            stored,
+            vault,
+            sink,
+            worker: worker.clone(),
+        }
+    }
+}
+
 impl Agent {
     /// Starts the agent: adopts running containers, applies the last table, and then keeps a session with a manager.
     /// The start itself needs no manager.
@@ -232,15 +254,7 @@ impl Agent {
         let table = kept.table.and_then(|table| vault.open_table(table));
         let (tables, table) = watch::channel(table.map(Arc::new));
         let (to_session, reports) = watch::channel(SinkReport::default());
-        let router = Router {
-            node: config.node.clone(),
-            local: config.local,
-            store: store.clone(),
-            stored: table.borrow().clone(),
-            vault,
-            sink,
-            worker: handle.clone(),
-        };
+        let router = config.router(&store, (vault, table.borrow().clone()), sink, &handle);
         let stop = CancellationToken::new();
         let farewell = Farewell::default();
         let (publisher, executor, carrier) = streams(&identities, &runtime, &config.scope(), &stop);

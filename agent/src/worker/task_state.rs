@@ -38,6 +38,10 @@ pub(super) enum Step {
 
 /// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "most steps find a container, and outcomes are never stored"
+)]
 pub(super) enum Outcome {
     Prepared,
     Found(Option<Container>),
