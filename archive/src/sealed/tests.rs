@@ -59,7 +59,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn content_returns_and_any_damage_is_named(length in 0..200_000_usize, place in 0.0..1.0_f64, bit in 0..8) {
+    fn content_returns_and_any_damage_is_named(length in 0..200_000_usize, place in 0.0..1.0_f64, bit in 0..8_u32) {
         let (key, content) = (Key::generate(), noise(length));
         let mut backup = seal(&key, &content);
         prop_assert!(open(&key, &backup[..]).unwrap() == content);
@@ -69,7 +69,7 @@ proptest! {
         // One length in 1024 has the remainder of a complete backup.
         let is_ambiguous = (backup.len() - place) % 16 == 0;
         prop_assert!(reason == "Truncated" || is_ambiguous && reason == "Altered", "{}", reason);
-        backup[place] ^= 1 << bit;
+        backup[place] ^= 1_u8 << bit;
         prop_assert_eq!(refusal(&key, &backup), "Altered");
     }
 }
