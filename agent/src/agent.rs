@@ -32,7 +32,7 @@ use crate::expulsion::Expulsion;
 use crate::files::{Files, Vault};
 use crate::membership::Membership;
 use crate::network::HostNetwork;
-use crate::ports::Ports;
+use crate::ports::{Ports, SavedPorts};
 use crate::publisher::Publisher;
 use crate::random::random;
 use crate::routing::{Router, SinkReport, TableSink};
@@ -224,12 +224,7 @@ impl Agent {
         let store = Store::open(&config.data_dir)?;
         let kept = load(store.clone()).await;
         let (vault, files) = open_files(&config, &identities).await?;
-        let mut ports = Ports::new(&config.node, config.local, config.task_ports, kept.ports);
-        let listeners = kept.table.iter().flat_map(|table| &table.listeners);
-        ports.avoid(listeners.map(|listener| listener.listen.port));
-        let probe = ports.for_probes();
-        let bound = probe.as_ref().and_then(|probe| probe.local_addr().ok());
-        let probe_port = bound.map_or(0, |address| address.port());
+        let (ports, probe, probe_port) = open_ports(&config, kept.ports, kept.table.as_ref());
         let managers = first_managers(kept.managers, &config);
         let suggested = watch::Sender::new(config.managers.clone());
         let (connection, connected) = watch::channel(Connection::default());
@@ -405,4 +400,18 @@ fn first_managers(kept: Vec<SocketAddr>, config: &AgentConfig) -> Vec<SocketAddr
     let mut configured = config.managers.clone();
     configured.retain(|address| kept.is_empty() || address.ip() == config.advertise);
     followed_by(kept, configured)
+}
+
+/// The ports for tasks, and the listener for the probes of other nodes with its port (zero without one).
+fn open_ports(
+    config: &AgentConfig,
+    saved: SavedPorts,
+    table: Option<&Table>,
+) -> (Ports, Option<std::net::TcpListener>, u16) {
+    let mut ports = Ports::new(&config.node, config.local, config.task_ports, saved);
+    let listeners = table.into_iter().flat_map(|table| &table.listeners);
+    ports.avoid(listeners.map(|listener| listener.listen.port));
+    let probe = ports.for_probes();
+    let bound = probe.as_ref().and_then(|probe| probe.local_addr().ok());
+    (ports, probe, bound.map_or(0, |address| address.port()))
 }
