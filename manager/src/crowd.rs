@@ -30,8 +30,7 @@ pub(crate) fn crowd(count: u32) -> State {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
-        reprivate_ports: false,
-        moving: false,
+        removing: false,
     };
     let task = |number: u32| Task {
         id: task_id(number),
@@ -56,6 +55,7 @@ pub(crate) fn crowd(count: u32) -> State {
             ports: Vec::new(),
         },
         restart: Default::default(),
+        private_ports: false,
         moving: false,
         volume_identities: Default::default(),
         networks: Vec::new(),

@@ -100,8 +100,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
-        reprivate_ports: false,
-        moving: false,
+        removing: false,
     }
 }
 
@@ -130,6 +129,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
             ports: Vec::new(),
         },
         restart: RestartHistory::default(),
+        private_ports: false,
         moving: false,
         networks: Vec::new(),
         draining: None,

@@ -154,7 +154,7 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         text()
             .prop_map(|name| Command::RemoveVolume { name })
             .boxed(),
-        super::notifier::notifier()
+        notifier::notifier()
             .prop_map(|new| Command::PutNotifier(Box::new(new)))
             .boxed(),
         super::operation::operation()
