@@ -99,7 +99,7 @@ impl Simulation {
             if comes_later && is_step {
                 self.in_flight.push(command.clone());
             }
-            if !is_lost && !(comes_later && self.random.below(2) == 0) {
+            if !is_lost && (!comes_later || self.random.below(2) == 0) {
                 self.commit(command);
             }
         }

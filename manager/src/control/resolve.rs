@@ -20,7 +20,7 @@ pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Service, S
     }
 }
 
-pub(super) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Node, Status> {
+pub(crate) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Node, Status> {
     let by_id = state.nodes().find(|node| node.id.as_str() == text);
     if let Some(node) = by_id.or_else(|| rejoin::named(state.nodes(), text)) {
         return Ok(node);

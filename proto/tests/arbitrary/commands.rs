@@ -157,12 +157,10 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         notifier::notifier()
             .prop_map(|new| Command::PutNotifier(Box::new(new)))
             .boxed(),
-        super::operation::operation()
+        operation::operation()
             .prop_map(|new| Command::BeginOperation(Box::new(new)))
             .boxed(),
-        super::operation::step()
-            .prop_map(Command::StepOperation)
-            .boxed(),
+        operation::step().prop_map(Command::StepOperation).boxed(),
         account()
             .prop_map(|account| Command::SetAcmeAccount(Box::new(account)))
             .boxed(),
