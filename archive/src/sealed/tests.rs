@@ -67,7 +67,7 @@ proptest! {
         let place = 600 + ((backup.len() - 600) as f64 * place) as usize;
         let reason = refusal(&key, &backup[..place]);
         // One length in 1024 has the remainder of a complete backup.
-        let is_ambiguous = (backup.len() - place) % 16 == 0;
+        let is_ambiguous = (backup.len() - place).is_multiple_of(16);
         prop_assert!(reason == "Truncated" || is_ambiguous && reason == "Altered", "{}", reason);
         backup[place] ^= 1_u8 << bit;
         prop_assert_eq!(refusal(&key, &backup), "Altered");
