@@ -238,6 +238,7 @@ impl Seen {
                     ..v1::TableReport::default()
                 }))
             }
+            Hear::VolumeRemovals(list) => panic!("this agent reports no volumes: {list:?}"),
             Hear::Peers(list) => {
                 self.peers = list.peers;
                 None
