@@ -93,8 +93,9 @@ fn the_default_format_of_gnu_tar_is_read() {
 fn ustar_without_directories_is_read() {
     let (top, to) = (directory(), directory());
     let name = format!("{0}/{0}/file", "d".repeat(60));
-    let script =
-        format!("mkdir -p $(dirname {name}); echo x > {name}; tar --format=ustar -c {name} {name}");
+    let script = format!(
+        "mkdir -p $(dirname {name}); echo x | tee {name} >twice; tar --format=ustar -c {name} twice twice"
+    );
     unpack(&shell(top.path(), &script)[..], to.path()).unwrap();
     assert_eq!(fs::read(to.path().join(name)).unwrap(), b"x\n");
 }
