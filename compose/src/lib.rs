@@ -43,6 +43,8 @@ mod item;
 mod limits;
 mod merge;
 mod message;
+mod mount_list;
+mod mount_syntax;
 mod mounts;
 mod networks;
 mod notes;

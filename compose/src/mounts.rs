@@ -1,20 +1,17 @@
 //! Volumes, paths of the host and temporary file systems: `volumes`, `volumes_from` and `tmpfs`.
 
-mod listed;
-mod written;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{Mount, MountKind};
 
 use crate::definitions::Kind;
 use crate::item::Item;
+pub(crate) use crate::mount_list::{Listed, lenders, listed};
+use crate::mount_syntax::{Written, short_option};
 use crate::project::Project;
 use crate::service::Draft;
 use crate::volume_names::{Owner, PER_SLOT};
 use crate::{notes, paths};
-pub(crate) use listed::{Listed, lenders, listed};
-use written::{Written, short_option};
 
 /// The paths on the user's machine to which a service may write.
 pub(crate) fn written_paths(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {

@@ -26,19 +26,19 @@ const NO_SELINUX: &str =
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     /// `bind`, `volume`, `tmpfs`; the short form leaves it out.
-    pub(super) kind: Option<MountKind>,
+    pub(crate) kind: Option<MountKind>,
     pub(crate) source: String,
-    pub(super) target: String,
-    pub(super) read_only: bool,
-    pub(super) options: MountOptions,
+    pub(crate) target: String,
+    pub(crate) read_only: bool,
+    pub(crate) options: MountOptions,
     /// Options of the short form.
-    pub(super) short: Vec<String>,
+    pub(crate) short: Vec<String>,
     /// `x-volume`: the volume of a relative path, without the name of the stack.
     pub(crate) volume: Option<String>,
 }
 
 impl Written {
-    pub(super) fn read(item: &Item<'_>) -> Option<Self> {
+    pub(crate) fn read(item: &Item<'_>) -> Option<Self> {
         match item.is_map() {
             true => long(item),
             false => item.parsed(short),
@@ -183,7 +183,7 @@ fn options(field: &Item<'_>, written: &mut Written) {
 }
 
 /// Reads an option of the short form, apart from `ro` and `rw`.
-pub(super) fn short_option(
+pub(crate) fn short_option(
     option: &str,
     kind: MountKind,
     options: &mut MountOptions,

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use swarmlet_core::model::MountKind;
 
-use super::written::Written;
 use crate::item::Item;
 use crate::limits::MAX_LEVELS;
+use crate::mount_syntax::Written;
 use crate::project::Project;
 
 /// A mount of a service.
