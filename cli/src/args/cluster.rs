@@ -39,28 +39,28 @@ pub(crate) struct ClusterUpdateArgs {
     #[arg(long, value_name = "CIDR", value_parser = crate::values::address_pool)]
     pub(crate) default_addr_pool: Option<Cidr>,
     /// Post failures as JSON to this URL, such as a webhook of Slack; `-` reads it from standard input, `none` stops
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", help_heading = "Notifications")]
     pub(crate) notify: Option<String>,
     /// Post a test message, and show the result
-    #[arg(long)]
+    #[arg(long, help_heading = "Notifications")]
     pub(crate) notify_test: bool,
     /// Back up the cluster and its marked volumes to s3://BUCKET/PREFIX or a directory on the managers; none to stop
-    #[arg(long, value_name = "DESTINATION")]
+    #[arg(long, value_name = "DESTINATION", help_heading = "Scheduled backups")]
     pub(crate) backup_to: Option<String>,
     /// Time between two scheduled backups; 24h at first
-    #[arg(long, value_name = "DURATION", value_parser = crate::values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::values::duration, help_heading = "Scheduled backups")]
     pub(crate) backup_interval: Option<Duration>,
     /// Number of complete scheduled backups to keep; 7 at first
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Scheduled backups")]
     pub(crate) backup_keep: Option<u32>,
     /// Let EC2 instances with this IAM role join, and become managers
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "IAM roles")]
     pub(crate) manager_role_add: Vec<String>,
     /// Let EC2 instances with this IAM role join as workers
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "IAM roles")]
     pub(crate) worker_role_add: Vec<String>,
     /// Remove an IAM role; nodes that have joined stay
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "IAM roles")]
     pub(crate) role_rm: Vec<String>,
 }
 
