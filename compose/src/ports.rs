@@ -63,6 +63,10 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
 pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
     let mut published: BTreeMap<u16, Vec<(&str, &PortSpec)>> = BTreeMap::new();
     for (item, service) in items.iter().zip(services) {
+        // A port with a mistake may lack the names that set it apart.
+        if item.log.has_error_in(&format!("{}.ports", item.path)) {
+            continue;
+        }
         for port in service.spec.ports.iter().filter(|port| port.published != 0) {
             let others = published.entry(port.published).or_default();
             let mut rivals = others.iter().filter(|(name, _)| *name != item.name);

@@ -28,7 +28,7 @@ ESCAPES = ["\\n", "\\t", "\\a", "\\\\", "\\$S", "\\'", '\\"', "\\x", "\\0101", "
 # Values of a service's keys in YAML. Each file of a merge takes one of them for some keys.
 KEYS = {
     "environment": ["{A: x, B: True}", "{A: null}", "[A=1, A=2, C=True]", "[B, S]", "{dns: y, S: }", "!reset null"],
-    "labels": ["{A: FALSE, B: 'True'}", "[A=y, C]", "{B: null}", "!override {D: z}", "{A: !reset null}"],
+    "labels": ["{A: FALSE, B: 'True'}", "[A=y, C]", "{B: null}", "!override {D: z}", "!reset {}"],
     "command": ["a 'b c'", "[d]", "null", "[]"],
     "entrypoint": ["e", "[f, g]", "null", "[]"],
     "user": ["one", "two", "null", "!reset null"],
@@ -37,7 +37,11 @@ KEYS = {
     "sysctls": ["{net.a: 1}", "[net.a=2, net.b=3]"],
     "volumes": ["['/a:/x']", "['/b:/x:ro', '/a:/y']", "['/c:/y', '/d:/y']", "!reset []"],
     "ports": ["['80:80']", "['80:80', '53:53/udp']", "!override ['81:80']"],
-    "logging": ["{driver: local, options: {a: b}}", "{options: {a: c, d: e}}", "{driver: syslog}"],
+    "logging": [
+        "{driver: local, options: {max-size: 1m}}",
+        "{options: {max-size: 2m, max-file: '3'}}",
+        "{driver: json-file}",
+    ],
     "depends_on": ["[b]", "{b: {condition: service_healthy}}"],
     "env_file": ["one.env", "[two.env, one.env]"],
 }
