@@ -7,6 +7,7 @@ mod applications;
 mod firewalls;
 mod mtu;
 mod private;
+mod rewound;
 mod stack;
 
 use std::{fs, path::Path, time::Duration};
