@@ -68,7 +68,10 @@ fn the_same_cluster_returns_to_a_backup_through_a_follower_and_can_undo_that() {
     let port = free_port();
     let ok = |line: &str| cluster.ok(1, &words(line));
     ok(&format!("secret create key {value}"));
-    ok("service create --name=kept --replicas=2 whoami");
+    ok(&format!(
+        "service create --name=kept --replicas=2 -p {}:80 whoami",
+        free_port()
+    ));
     ok(&format!(
         "service create --name=gone --secret=key -p {port}:80 whoami"
     ));
@@ -220,7 +223,10 @@ fn a_new_host_continues_the_cluster_and_a_remaining_worker_routes_as_in_the_back
     let (port, later) = (free_port(), free_port());
     let ok = |line: &str| cluster.ok(0, &words(line));
     ok(&format!("service create --name=web -p {port}:80 whoami"));
-    ok("service create --name=kept whoami");
+    ok(&format!(
+        "service create --name=kept -p {}:80 whoami",
+        free_port()
+    ));
     ok(&format!("cluster backup {file}"));
     let (key, kept) = (ok("cluster backup-key").stdout, tasks(&cluster, 0, "kept"));
     let token = ok("join-token -q manager").stdout;
