@@ -61,7 +61,9 @@ fn flags_of_compose_and_a_published_port_among_the_task_ports() {
     let dir = tempfile::tempdir().unwrap();
     let [file, env] =
         ["compose.yaml", "prod.env"].map(|name| dir.path().join(name).display().to_string());
-    let text = "services: {web: {image: whoami, ports: ['$PORT:80'], scale: 4}}";
+    // Processes cannot be in a network of the cluster.
+    let text = "services: {web: {image: whoami, ports: ['$PORT:80'], scale: 4, networks: [bridge]}}\n\
+                networks: {bridge: {external: true}}";
     fs::write(&file, text).unwrap();
     fs::write(&env, format!("PORT={port}")).unwrap();
     let said = cluster.fails(0, 1, &["stack", "config", &file]);
