@@ -40,6 +40,7 @@ pub mod time_limit;
 #[cfg(test)]
 mod time_limit_tests;
 pub mod units;
+pub mod volume_disk;
 mod wait;
 
 pub use binary::{sibling_binary, swarmlet_binary};

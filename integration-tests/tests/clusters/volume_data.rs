@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use swarmlet_integration_tests::{Host, Output, Signal, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Output, Signal, swarmlet_binary, volume_disk, wait_until};
 
 use crate::cluster::{Cluster, LATER};
 
@@ -41,12 +40,13 @@ impl Database {
     /// The volume comes from a tar archive, as data from a laptop does.
     fn start() -> Result<Self> {
         let cluster = Cluster::with_programs()?;
-        cluster.make_swarm(3)?;
         let this = Self {
             cluster,
             acknowledged: BTreeSet::new(),
             discarded: BTreeSet::new(),
         };
+        this.cluster.hosts.iter().try_for_each(volume_disk::mount)?;
+        this.cluster.make_swarm(3)?;
         let (first, files) = (&this.cluster.hosts[0], this.file("files"));
         let script = format!(
             "rm -rf {files}; mkdir {files}; cd {files}; echo x >tool; head -c 40M /dev/urandom >ballast; \
@@ -91,11 +91,6 @@ impl Database {
     fn query(&self, statement: &str) -> Result<String> {
         let psql = ["exec", "db", "psql", "-h", "/tmp", "-Atc", statement];
         self.cluster.swarmlet(&psql)
-    }
-
-    fn directory(host: &Host) -> Result<PathBuf> {
-        let words = ["volume", "inspect", "--format", "{{.Mountpoint}}", "data"];
-        Ok(host.docker(&words)?.success()?.trim().into())
     }
 
     /// All containers of all hosts: the index of the host, the times of the start and of the end, and the output.
@@ -275,14 +270,24 @@ impl Database {
     }
 }
 
+impl Drop for Database {
+    /// Other tests get these hosts next.
+    fn drop(&mut self) {
+        drop(self.cluster.swarmlet(&["service", "rm", "db"]));
+        for host in self.cluster.hosts.iter() {
+            if let Err(error) = volume_disk::unmount(host) {
+                eprintln!("{error:#}");
+            }
+        }
+    }
+}
+
 #[test]
 fn postgresql_is_backed_up_and_restored() {
     let mut database = Database::start().unwrap();
     database.backs_up_and_restores().unwrap();
     database.dumps_and_loads().unwrap();
-    let tool = Database::directory(&database.cluster.hosts[2])
-        .unwrap()
-        .join("tool");
+    let tool = volume_disk::directory(&database.cluster.hosts[2], "data").join("tool");
     let (found, first) = (tool.metadata().unwrap(), database.file("files/tool"));
     assert_eq!(found.permissions().mode() & 0o7777, 0o4750);
     assert_eq!(found.uid(), fs::metadata(first).unwrap().uid());
@@ -303,8 +308,7 @@ fn postgresql_moves_while_each_party_is_killed() {
     assert_eq!(database.check("a move").unwrap(), 2);
     let source = &database.cluster.hosts[1];
     assert!(
-        Database::directory(source)
-            .unwrap()
+        volume_disk::directory(source, "data")
             .join("db/PG_VERSION")
             .exists()
     );

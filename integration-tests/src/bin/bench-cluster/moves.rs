@@ -8,7 +8,7 @@ use std::{
     fs,
     net::{TcpListener, TcpStream},
     os::fd::OwnedFd,
-    path::{Path, PathBuf},
+    path::Path,
     thread,
     time::{Duration, Instant},
 };
@@ -17,7 +17,9 @@ use anyhow::{Context, Result, anyhow, ensure};
 use swarmlet_integration_tests::{
     Host, Hosts,
     bench::{Summary, resident_bytes},
-    swarmlet_binary, wait_until,
+    swarmlet_binary,
+    volume_disk::{self, directory},
+    wait_until,
 };
 
 use crate::system::LIMIT;
@@ -28,8 +30,9 @@ const COPY_LIMIT: Duration = Duration::from_secs(1800);
 
 /// Measures the rounds, and returns the report.
 pub(crate) fn measure(hosts: &Hosts, files: usize, rounds: u32) -> Result<String> {
+    hosts.iter().try_for_each(volume_disk::mount)?;
     begin(hosts)?;
-    fill(&directory(&hosts[1], "data")?, files)?;
+    fill(&directory(&hosts[1], "data"), files)?;
     let mut text = format!(
         "# A move of {files} files of {FILE_BYTES} bytes\n\n\
          | round | `tar \\| tar` | `volume move` | ratio | added memory: manager, source, target |\n|---|---|---|---|---|\n"
@@ -83,11 +86,6 @@ fn begin(hosts: &Hosts) -> Result<()> {
     run(&format!("service update --constraint-rm {constraint} db")).map(drop)
 }
 
-fn directory(host: &Host, volume: &str) -> Result<PathBuf> {
-    let words = ["volume", "inspect", "--format", "{{.Mountpoint}}", volume];
-    Ok(host.docker(&words)?.success()?.trim().into())
-}
-
 fn fill(top: &Path, files: usize) -> Result<()> {
     let content: Vec<u8> = (0..FILE_BYTES).map(|at| (at * at % 251) as u8).collect();
     for number in 0..files {
@@ -101,8 +99,8 @@ fn fill(top: &Path, files: usize) -> Result<()> {
 fn tar(from: &Host, to: &Host) -> Result<Duration> {
     to.docker(&["volume", "create", "plain"])?.success()?;
     let (source, target, own) = (
-        directory(from, "data")?,
-        directory(to, "plain")?,
+        directory(from, "data"),
+        directory(to, "plain"),
         to.address(),
     );
     let panicked = |_| anyhow!("a thread panicked");
