@@ -1,7 +1,7 @@
 use super::*;
 use crate::command::Command;
 use crate::model::{
-    AcmeFailure, Availability, Certificate, NodeState, PortTls, RestartCondition, TaskState,
+    AcmeFailure, Availability, Certificate, NodeState, PortTls, RestartCondition, Task, TaskState,
     Version,
 };
 use crate::testing::{World, ingress, spec};
@@ -113,7 +113,8 @@ fn failed_jobs_and_crash_loops_are_told() {
         it.world.create(1, web);
         for _ in 0..5 {
             it.world.settle();
-            for task in it.world.members().iter().filter(|task| task.is_live()) {
+            let is_placed = |task: &Task| task.is_live() && task.node.is_some();
+            for task in it.world.members().into_iter().filter(is_placed) {
                 it.world.report(&task.id, TaskState::Failed);
             }
             it.run(10);
