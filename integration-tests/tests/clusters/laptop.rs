@@ -306,10 +306,15 @@ fn change_hosts(
 }
 
 fn remove_cluster(machines: &[Machine<'_>], computer: &Computer<'_>) -> Result<()> {
+    let mount = "--mount=type=volume,source=rows,target=/data";
+    computer.done(&["service", "create", "--name=rows", mount, "whoami"])?;
     let unanswered = computer.swarmlet(&["down"])?;
     ensure!(unanswered.code == Some(1), "{unanswered:?}");
     ensure!(
-        unanswered.stderr.contains("Nothing was changed."),
+        unanswered.stderr.contains("Nothing was changed.")
+            && unanswered
+                .stderr
+                .contains("the data of volume rows is only on"),
         "{unanswered:?}"
     );
     let removed = computer.swarmlet(&["down", "--yes"])?;
