@@ -70,7 +70,14 @@ fn all_hosts_are_destroyed_and_the_application_returns_with_its_data() {
         Ok(Some(()))
     })
     .unwrap();
-    fleet.cluster.all_answer(80).unwrap();
+    for host in fleet.cluster.hosts.iter() {
+        wait_until(LATER, "the published port on every host", || {
+            let report = fleet.cluster.ask(host, 80, 4)?;
+            ensure!(report.answered() == 4, "{}", report.to_json());
+            Ok(Some(()))
+        })
+        .unwrap();
+    }
 }
 
 fn published(fleet: &Fleet) -> Value {
