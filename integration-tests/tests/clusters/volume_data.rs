@@ -319,11 +319,12 @@ fn postgresql_moves_while_each_party_is_killed() {
         )
         .unwrap();
     for (party, note) in [
+        // The first host still leads, and has no part in this move, which must therefore succeed.
+        ("leader", "stopping the tasks"),
         ("client", "copying volume"),
         ("target", "copying volume"),
         ("source", "stopping the tasks"),
         ("driver", "stopping the tasks"),
-        ("leader", "stopping the tasks"),
         ("source", "copying the last changes"),
         ("target", "copying the last changes"),
     ] {
