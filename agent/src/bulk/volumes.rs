@@ -348,7 +348,7 @@ fn counted(totals: Totals) -> VolumeReply {
     }
 }
 
-/// A file beside the directory of a volume. It has no name, so not even a crash leaves it behind.
+/// A file next to the directory of a volume. It has no name, so not even a crash leaves it behind.
 fn temporary(directory: &Path) -> io::Result<File> {
     let path = directory.with_file_name(format!("spool-{:x}", random()));
     let mut options = OpenOptions::new();

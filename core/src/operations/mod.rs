@@ -9,7 +9,7 @@
 //!
 //! | phase | backup | restore | move |
 //! |---|---|---|---|
-//! | Preparing | count the files | unpack and verify beside the volume | copy beside the target's volume |
+//! | Preparing | count the files | unpack and verify next to the volume | copy next to the target's volume |
 //! | Stopped | read into a spool | – | copy what has changed |
 //! | Installing | – | rename the directories | rename the directories |
 //!

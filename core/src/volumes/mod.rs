@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //!
-//! - A record wins over every other copy. Only a user, a move or the return of its own host changes its node.
+//! - A record wins over every other copy. Only a user, a move or the return of its host changes its node.
 //! - Once a record has an identity, a task starts only with that copy. The scheduler holds tasks back by the reports.
 //!   The agent asks its engine again before and after it creates a container, because a report may be stale.
 //! - Without a record, a task goes to the only copy. It waits if there are several, and it creates one if there is none.

@@ -147,7 +147,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 #[test]
 fn five_applications_keep_working() {
-    // Beside another test, requests take almost as long as the drain timeout.
+    // In parallel with another test, requests take almost as long as the drain timeout.
     let _alone = alone().unwrap();
     let cluster = Cluster::with_programs().unwrap();
     cluster.make_swarm(3).unwrap();

@@ -1,6 +1,6 @@
 //! Backups, restores and moves of a volume, while PostgreSQL takes inserts on it.
 //!
-//! The writer is a loop beside the database, in its container. It prints the number of each row after the commit, so the
+//! The writer is a loop next to the database, in its container. It prints the number of each row after the commit, so the
 //! engines' logs of all containers, on all hosts, say which rows were acknowledged.
 
 use std::collections::BTreeSet;
