@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::model::{Node, NodeId, NodeState, Task, TaskState};
+use crate::model::{Node, NodeId, NodeState, OperationKind, Task, TaskState};
 use crate::state::State;
 
 /// The task for a command.
@@ -41,6 +41,22 @@ pub enum NoTask {
         node: String,
         /// The state of the node.
         state: NodeState,
+    },
+    /// Files that are copied now might miss the data that the operation takes.
+    #[error("the {kind} of volume {volume} has not ended: try again afterwards")]
+    Busy {
+        /// The operation.
+        kind: OperationKind,
+        /// A volume of the task.
+        volume: String,
+    },
+    /// The task's container has a copy of a volume that tasks no longer use.
+    #[error("task {task} has an old copy of volume {volume}: try again when a new task runs")]
+    OldCopy {
+        /// The task's name.
+        task: String,
+        /// The volume.
+        volume: String,
     },
 }
 
@@ -97,8 +113,31 @@ pub fn choose<'a>(
 /// Chooses the task whose files a user copies: as [`choose`], or else the latest task that has had a container.
 ///
 /// # Errors
-/// [`NoTask`] if there is none, or if its node is not ready. An earlier task would have outdated files.
+/// [`NoTask`] if there is none, if its node is not ready, or if its volumes are not the current ones. An earlier task
+/// would have outdated files.
 pub fn choose_for_copy<'a>(
+    state: &'a State,
+    named: &[&'a Task],
+    near: &NodeId,
+    target: &str,
+) -> Result<Chosen<'a>, NoTask> {
+    let chosen = running_or_latest(state, named, near, target)?;
+    for volume in chosen.task.volumes() {
+        if let Some(operation) = state.operation_on(&volume) {
+            let kind = operation.kind;
+            return Err(NoTask::Busy { kind, volume });
+        }
+        let record = state.volume(&volume);
+        let is_current = record.is_some_and(|it| it.is_per_node || it.node == chosen.node.id);
+        if !is_current && !chosen.task.is_live() {
+            let task = chosen.task.name();
+            return Err(NoTask::OldCopy { task, volume });
+        }
+    }
+    Ok(chosen)
+}
+
+fn running_or_latest<'a>(
     state: &'a State,
     named: &[&'a Task],
     near: &NodeId,

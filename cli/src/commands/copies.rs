@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::model::{MountKind, Node, Version};
+use swarmlet_core::model::{MountKind, Node, Task, Version};
 use swarmlet_core::state::State;
 use swarmlet_core::volumes;
 use swarmlet_proto::v1;
@@ -45,8 +45,27 @@ fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {
     }
 }
 
+/// Waits for tasks with a volume that were told to stop: `service scale NAME=0` and `service rm` end before they have.
+pub(super) async fn await_stopping(name: &str, client: &Client) -> Result<(), ClientError> {
+    let end = Instant::now() + REMOVAL_DEADLINE;
+    let is_stopping = |task: &Task| {
+        let has_it = task.node.is_some() && task.volumes().iter().any(|one| one == name);
+        has_it && task.is_live() && !task.is_member()
+    };
+    loop {
+        let (tasks, nodes) = (client.tasks("", "").await?, client.nodes_by_id().await?);
+        let stopping = tasks.iter().filter(|task| is_stopping(task));
+        let mut hosts = stopping.filter_map(|task| nodes.get(task.node.as_ref()?));
+        if !hosts.any(Node::is_ready) || Instant::now() >= end {
+            return Ok(());
+        }
+        sleep(POLL).await;
+    }
+}
+
 /// `volume use`.
 pub(super) async fn choose(name: &str, node: &str, client: &Client) -> Result<()> {
+    await_stopping(name, client).await?;
     call(client.control().use_volume(request(name, node))).await?;
     Ok(())
 }

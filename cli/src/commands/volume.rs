@@ -88,6 +88,7 @@ async fn rm(args: &VolumeRmArgs, client: &Client) -> Result<()> {
 }
 
 async fn give_up(name: &str, client: &Client) -> Result<()> {
+    copies::await_stopping(name, client).await?;
     let request = v1::RemoveVolumeRequest {
         name: name.to_owned(),
     };

@@ -1,12 +1,13 @@
 //! `volume backup/restore/move`. Files are read and written on this computer, and buckets by the manager.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
-use swarmlet_core::model::Location;
+use swarmlet_core::model::{Location, Service, Task};
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
@@ -53,7 +54,14 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         VolumeDataCommand::Move(args) => {
             let attempt = async |replace| relocate(args, replace, client).await;
             let failed = || format!("cannot move volume {}", args.volume);
-            let done = confirmed(args.yes, attempt).await;
+            let done = tokio::select! {
+                done = confirmed(args.yes, attempt) => done,
+                Ok(()) = tokio::signal::ctrl_c() => {
+                    eprintln!("A move that has begun continues: `swarmlet volume ls` shows where the volume is.");
+                    // A question may be waiting for standard input, which would block the end of the program.
+                    std::process::exit(130);
+                }
+            };
             (done.with_context(failed)?, &args.stop)
         }
     };
@@ -62,7 +70,26 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         print(&format!("The backup is {}\n", done.location))?;
         backup_key::tell_once(client).await;
     }
+    if let VolumeDataCommand::Restore(args) = &command {
+        warn_if_unused(&args.volume, client).await;
+    }
     wait(&done.services, flags, client).await
+}
+
+/// A mistyped name makes a new volume, and the service keeps its data.
+async fn warn_if_unused(name: &str, client: &Client) {
+    // The restore has succeeded, so the lack of a list is no error.
+    let Ok(tasks) = client.tasks("", "").await else {
+        return;
+    };
+    let services = client.services().await.unwrap_or_default();
+    let mut used: BTreeSet<String> = tasks.iter().flat_map(Task::volumes).collect();
+    used.extend(services.iter().flat_map(Service::shared_volumes));
+    if !used.is_empty() && !used.contains(name) {
+        eprintln!(
+            "warning: no service uses volume {name}: compare its name with `swarmlet volume ls`"
+        );
+    }
 }
 
 async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDone> {

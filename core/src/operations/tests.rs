@@ -219,3 +219,25 @@ fn a_volume_has_one_operation_and_none_starts_empty_during_its_restore() {
     assert!(take(&mut world, &operation, Action::Tidy));
     world.ok(second);
 }
+
+#[test]
+fn no_file_is_copied_into_data_that_a_move_leaves_behind() {
+    let mut world = world(|_| {});
+    let old = world.members()[0].id.clone();
+    let refusal = |world: &World| {
+        let tasks = [world.state.task(&old).unwrap()];
+        let chosen = crate::exec::choose_for_copy(&world.state, &tasks, &node_id(1), "db");
+        chosen.err().map(|error| error.to_string())
+    };
+    assert_eq!(refusal(&world), None);
+    let plan = moving(&world, 2).unwrap().unwrap();
+    let operation = begin(&mut world, plan);
+    let busy = "the move of volume data has not ended: try again afterwards";
+    assert_eq!(refusal(&world).unwrap(), busy);
+    assert!(take(&mut world, &operation, Action::Hold));
+    settle(&mut world);
+    assert!(refusal(&world).is_some());
+    assert!(take(&mut world, &operation, Action::Install));
+    assert!(take(&mut world, &operation, Action::Succeed));
+    assert!(refusal(&world).is_some_and(|text| text != busy));
+}

@@ -124,7 +124,7 @@ impl Volumes {
         if is_spooled {
             driven.run(release).await?;
             held = began.elapsed();
-            self.note(format!("volume {name} is in use again; storing the copy"));
+            self.note(format!("volume {name} is released; storing the copy"));
             node.send(recorded(state, name, Kind::Unspool(NOTHING)))
                 .await?;
             (writer, _) = seal(node, header, key.clone(), output).await?;

@@ -11,7 +11,7 @@ use swarmlet_core::model::{
 use swarmlet_core::operations::{Errand, errands};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::driver::short;
@@ -20,6 +20,9 @@ use super::{Result, Volumes};
 
 /// First and longest pause after a failed attempt. Tasks may be waiting, but a lasting failure must not fill the log.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+
+/// Time for a node to report a volume that it has installed. It usually needs a tenth of this.
+const REPORT_WAIT: Duration = Duration::from_secs(3);
 
 impl Volumes {
     /// Runs the errands while this manager leads, until it stops.
@@ -80,7 +83,23 @@ impl Volumes {
             }
             step.identities.insert(name.clone(), reply.identity);
         }
+        if step.action == Action::Succeed {
+            self.reported(target, &step.identities).await;
+        }
         self.step(step).await?;
         Ok(())
+    }
+
+    /// Waits for a node's report of its new volumes. Without it, they would count as lost once the node owns them.
+    async fn reported(&self, node: &NodeId, identities: &BTreeMap<String, String>) {
+        let mut states = self.raft.watch_state();
+        let reported = states.wait_for(|state| {
+            identities.iter().all(|(name, identity)| {
+                let copy = state.reported_volume(node, name);
+                copy.is_some_and(|copy| copy.is(identity))
+            })
+        });
+        // After the time limit, the tasks wait for the report instead.
+        drop(timeout(REPORT_WAIT, reported).await);
     }
 }

@@ -150,6 +150,8 @@ fn planned(node: Option<&NodeId>) -> Result<NodeId> {
 fn services(state: &State, operation: &Operation) -> Vec<String> {
     let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
     let tasks = tasks.filter(|task| operation.touches(&task.volumes()));
+    // A task that could not start before a backup cannot start after it either.
+    let tasks = tasks.filter(|task| task.node.is_some() || operation.target.is_some());
     let names: BTreeSet<&String> = tasks.map(|task| &task.service_name).collect();
     names.into_iter().cloned().collect()
 }
