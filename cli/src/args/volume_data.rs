@@ -83,10 +83,10 @@ pub(crate) struct VolumeMoveArgs {
 #[derive(Debug, Args)]
 pub(crate) struct StopFlags {
     /// Give up, and start the tasks again, if they would have to wait for longer
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration, help_heading = "Stopping the tasks")]
     pub(crate) max_stop: Duration,
     /// Exit when the data is complete, instead of waiting until the tasks run again
-    #[arg(long)]
+    #[arg(long, help_heading = "Stopping the tasks")]
     pub(crate) no_wait: bool,
     /// Do not show progress
     #[arg(short, long)]
