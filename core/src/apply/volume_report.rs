@@ -19,6 +19,7 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     let incarnation = state.cluster().map_or(0, |cluster| cluster.incarnation);
     let before = state.node_volumes(node);
     let is_first = before.is_none();
+    let was_restored = before.is_some_and(|list| list.incarnation != incarnation);
     let after = merged(before, report, incarnation);
     let mut changed = Vec::new();
     if before != Some(&after) {
@@ -29,8 +30,25 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     if is_first && !report.is_partial {
         changed.extend(note_losses(state, change, node));
     }
+    if was_restored {
+        changed.extend(doubt_sources(state, change, report));
+    }
     changed.extend(adopt(state, change));
     Ok(changed)
+}
+
+/// Lets a user choose the copy of each volume that a node got after the backup. It was probably moved there, so the
+/// restored record names the outdated source.
+fn doubt_sources(state: &mut State, change: Change, report: &VolumeReport) -> Vec<Changed> {
+    let copies = report.present.iter().filter(|it| !it.identity.is_empty());
+    let doubted: Vec<(String, NodeId)> = copies
+        .filter_map(|copy| state.volume(&copy.name))
+        .filter(|volume| !volume.is_per_node && volume.node != report.node)
+        .map(|volume| (volume.name.clone(), volume.node.clone()))
+        .collect();
+    let give =
+        |(name, node): (String, NodeId)| volume::give(state, change, &name, &node, Volume::LOST);
+    doubted.into_iter().flat_map(give).collect()
 }
 
 fn merged(before: Option<&NodeVolumes>, report: &VolumeReport, incarnation: u64) -> NodeVolumes {

@@ -42,7 +42,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// The identity of a volume that was gone before its node could report it. No volume has it.
+    /// The identity of a volume that was gone before its node could report it, or that a restored state doubts. No
+    /// volume has it.
     pub const LOST: &str = "lost";
 }
 

@@ -142,7 +142,11 @@ fn next(state: &State, operation: &Operation, now: Timestamp) -> Option<Operatio
         Phase::Installing => {
             let target = operation.target.as_ref()?;
             let is_late = now >= operation.since.after(INSTALL_WITHIN) || is_down(state, target);
-            let is_over = state.node(target).is_none() || (is_elsewhere(operation) && is_late);
+            // If the source of a move is lost, the target has the last copy.
+            let can_go_back = operation.kind != OperationKind::Move
+                || operation.source.iter().all(|id| !is_down(state, id));
+            let is_over =
+                state.node(target).is_none() || (is_elsewhere(operation) && is_late && can_go_back);
             let error = || {
                 format!(
                     "{} did not finish the installation",
@@ -170,6 +174,13 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
     let mut needed = source.chain(&operation.target);
     if let Some(node) = needed.find(|id| is_down(state, id)) {
         return Some(format!("{} is down", hostname(state, node)));
+    }
+    let source = operation.source.as_ref().and_then(|id| state.node(id));
+    if let Some(node) = source.filter(|it| is_down(state, &it.id) && it.host_answers()) {
+        let host = &node.description.hostname;
+        return Some(format!(
+            "a task may still write on {host}, which is down but still answers"
+        ));
     }
     if !state.keeps_owner(operation) {
         return Some(format!("another node now has {}", operation.subject()));

@@ -241,3 +241,19 @@ fn no_file_is_copied_into_data_that_a_move_leaves_behind() {
     assert!(take(&mut world, &operation, Action::Succeed));
     assert!(refusal(&world).is_some_and(|text| text != busy));
 }
+
+#[test]
+fn a_move_is_not_abandoned_while_its_target_has_the_last_copy() {
+    let mut world = world(|_| {});
+    let plan = moving(&world, 2).unwrap().unwrap();
+    let operation = begin(&mut world, plan);
+    assert!(take(&mut world, &operation, Action::Hold));
+    settle(&mut world);
+    assert!(take(&mut world, &operation, Action::Install));
+    world.node_is(1, NodeState::Down);
+    world.node_is(2, NodeState::Down);
+    assert_eq!(advance(&world.state, world.now), []);
+    world.node_is(1, NodeState::Ready);
+    let steps = advance(&world.state, world.now);
+    assert!(matches!(&steps[..], [Command::StepOperation(step)] if step.action == Action::Abandon));
+}

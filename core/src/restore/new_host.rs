@@ -112,10 +112,13 @@ pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
         let Some(record) = record.filter(|record| record.node == lost.node) else {
             return Some(NextReturn::End(&lost.name));
         };
-        // The host has joined again, or is the new host. Its data is newer than the backup.
-        let identity = record.identity.as_deref();
+        // The host has joined again, or the volume was moved after the backup. Such data is newer than the backup.
+        let is_kept = |node: &Node| {
+            let list = state.node_volumes(&node.id);
+            list.is_some_and(|list| !list.is_given_up(&lost.name))
+        };
         let mut copies = state.copies_of(&lost.name);
-        if copies.any(|(node, copy)| node.is_ready() && Some(copy.identity.as_str()) == identity) {
+        if copies.any(|(node, _)| node.is_ready() && is_kept(node)) {
             return Some(NextReturn::End(&lost.name));
         }
         match state.node(&lost.node).map(|node| node.status.state) {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{Availability, Node, NodeId, NodeState};
+use crate::model::{Availability, Node, NodeId, NodeState, Volume};
 use crate::state::State;
 use crate::volumes::{self, Presence};
 
@@ -94,8 +94,10 @@ fn reported<'a>(
             volume: name.to_owned(),
         }));
     };
+    let is_doubted = |volume: &Volume| volume.identity.as_deref() == Some(Volume::LOST);
     let what = match state.volume(name).map(|it| volumes::presence(state, it)) {
         Some(Presence::Missing) => "no longer exists",
+        Some(Presence::Replaced) if state.volume(name).is_some_and(is_doubted) => "may be outdated",
         Some(Presence::Replaced) => "was removed and created again",
         _ => return Ok(Some(home)),
     };

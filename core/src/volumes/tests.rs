@@ -322,3 +322,17 @@ fn options_that_would_have_no_effect_are_refused() {
     slots.task.containers[0].mounts[0].source = "data-{{.Task.Slot}}".to_owned();
     assert!(check(&world, None, slots).unwrap_err().contains("data-2"));
 }
+
+#[test]
+fn after_a_restore_the_source_of_a_later_move_is_not_used() {
+    let mut world = World::new(2);
+    has(&mut world, 1, &[plain("data", "1")]);
+    has(&mut world, 2, &[]);
+    assert_eq!(place(&mut world), Ok(node_id(1)));
+    Arc::make_mut(world.state.cluster.as_mut().unwrap()).incarnation += 1;
+    has(&mut world, 1, &[plain("data", "1")]);
+    let found = |world: &World| presence(&world.state, world.state.volume("data").unwrap());
+    assert_eq!(found(&world), Presence::Present);
+    has(&mut world, 2, &[plain("data", "2")]);
+    assert_eq!(found(&world), Presence::Replaced);
+}
