@@ -109,9 +109,9 @@ pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
     let volumes = returning.into_iter().flat_map(|it| &it.volumes);
     volumes.filter_map(|lost| {
         let record = state.volume(&lost.name);
-        let Some(record) = record.filter(|record| record.node == lost.node) else {
+        if record.is_none_or(|record| record.node != lost.node) {
             return Some(NextReturn::End(&lost.name));
-        };
+        }
         // The host has joined again, or the volume was moved after the backup. Such data is newer than the backup.
         let is_kept = |node: &Node| {
             let list = state.node_volumes(&node.id);
