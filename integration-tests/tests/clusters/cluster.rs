@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use swarmlet_integration_tests::{
-    Host, Hosts, Image, Load, LoadReport, Output, Pid, SharedHosts, Signal, swarmlet_binary,
+    Alone, Host, Hosts, Image, Load, LoadReport, Output, Pid, SharedHosts, Signal, swarmlet_binary,
     wait_until,
 };
 
@@ -84,6 +84,13 @@ impl Cluster {
         let programs = PROGRAMS.lock().unwrap_or_else(PoisonError::into_inner);
         let mut cluster = Self::without_swarm()?;
         cluster._programs = Some(programs);
+        cluster.hosts.import(&Image::programs()?)?;
+        Ok(cluster)
+    }
+
+    /// The same for a test that is alone. It must not wait for [`PROGRAMS`], whose holder waits for its end.
+    pub(crate) fn alone_with_programs(_: &Alone) -> Result<Self> {
+        let cluster = Self::without_swarm()?;
         cluster.hosts.import(&Image::programs()?)?;
         Ok(cluster)
     }
