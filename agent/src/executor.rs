@@ -16,12 +16,13 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_client::ExecClient;
 use swarmlet_proto::v1::exec_output::Kind;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use crate::calls::Calls;
 use crate::copier;
 use crate::runtime::exec::{ExecCommand, ExecProcess, Execution, TerminalSize, Written};
 use crate::runtime::log::LogStream;
@@ -39,8 +40,7 @@ pub(crate) struct Executor {
     identities: IdentityStore,
     runtime: Arc<dyn Runtime>,
     scope: Arc<Scope>,
-    places: Arc<Semaphore>,
-    stop: CancellationToken,
+    calls: Calls,
 }
 
 /// The client has disconnected.
@@ -58,33 +58,26 @@ impl Executor {
             identities,
             runtime,
             scope: Arc::new(scope),
-            places: Arc::new(Semaphore::new(MAX_COMMANDS)),
-            stop,
+            calls: Calls::new(MAX_COMMANDS, stop),
         }
     }
 
     /// Connects to the manager and runs the command that it sends. If this fails, the manager gets no connection and
     /// tells its user.
     pub(crate) fn bring(&self, request: v1::ExecWanted) {
-        let Ok(place) = self.places.clone().try_acquire_owned() else {
-            tracing::warn!("a command was refused: {MAX_COMMANDS} commands are already running");
-            return;
-        };
         let Ok(address) = request.address.parse() else {
             tracing::warn!("a request to run a command is malformed");
             return;
         };
         let executor = self.clone();
-        tokio::spawn(async move {
-            let _place = place;
-            let served = tokio::select! {
-                () = executor.stop.cancelled() => Ok(()),
-                served = executor.serve(address, request.ticket) => served,
-            };
-            if let Err(status) = served {
+        let call = async move {
+            if let Err(status) = executor.serve(address, request.ticket).await {
                 tracing::debug!(manager = %address, reason = status.message(), "a command has lost its client");
             }
-        });
+        };
+        if !self.calls.start(call) {
+            tracing::warn!("a command was refused: {MAX_COMMANDS} commands are already running");
+        }
     }
 
     async fn serve(&self, address: SocketAddr, ticket: String) -> Result<(), Status> {

@@ -12,6 +12,7 @@ mod agent;
 mod alarm;
 mod bound;
 mod bulk;
+mod calls;
 mod cause;
 mod check;
 mod connection;

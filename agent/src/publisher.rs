@@ -18,10 +18,11 @@ use swarmlet_core::model::{Role, TaskId};
 use swarmlet_proto::transport::{IdentityStore, channel};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::logs_client::LogsClient;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::calls::Calls;
 use crate::runtime::log::LogQuery;
 use crate::runtime::{Runtime, Scope};
 use outbox::Outbox;
@@ -43,8 +44,7 @@ pub(crate) struct Publisher {
     identities: IdentityStore,
     runtime: Arc<dyn Runtime>,
     scope: Arc<Scope>,
-    places: Arc<Semaphore>,
-    stop: CancellationToken,
+    calls: Calls,
 }
 
 /// A task whose log is requested.
@@ -65,29 +65,23 @@ impl Publisher {
             identities,
             runtime,
             scope: Arc::new(scope),
-            places: Arc::new(Semaphore::new(MAX_READERS)),
-            stop,
+            calls: Calls::new(MAX_READERS, stop),
         }
     }
 
     /// Starts sending the requested logs. If this fails, the manager gets no connection and warns its user.
     pub(crate) fn bring(&self, request: v1::LogsWanted) {
-        let Ok(place) = self.places.clone().try_acquire_owned() else {
-            tracing::warn!("logs refused: {MAX_READERS} readers are already connected");
-            return;
-        };
         let (Ok(address), Some(wanted)) = (request.address.parse(), wanted(&request)) else {
             tracing::warn!("a log request is malformed");
             return;
         };
         let publisher = self.clone();
-        tokio::spawn(async move {
-            let _place = place;
-            tokio::select! {
-                () = publisher.stop.cancelled() => {}
-                () = publisher.publish(address, request.ticket, wanted) => {}
-            }
-        });
+        let call = async move {
+            publisher.publish(address, request.ticket, wanted).await;
+        };
+        if !self.calls.start(call) {
+            tracing::warn!("logs refused: {MAX_READERS} readers are already connected");
+        }
     }
 
     async fn publish(&self, address: SocketAddr, ticket: String, wanted: Vec<Wanted>) {

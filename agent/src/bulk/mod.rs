@@ -15,9 +15,9 @@ use swarmlet_proto::bulk::{self, Link};
 use swarmlet_proto::transport::{IdentityStore, bulk_channel};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::bulk_client::BulkClient;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::calls::Calls;
 use crate::runtime::{Runtime, Scope};
 use volumes::{Locks, Volumes};
 
@@ -30,9 +30,8 @@ pub(crate) struct Carrier {
     identities: IdentityStore,
     runtime: Arc<dyn Runtime>,
     scope: Arc<Scope>,
-    places: Arc<Semaphore>,
+    calls: Calls,
     locks: Locks,
-    stop: CancellationToken,
 }
 
 impl Carrier {
@@ -46,30 +45,26 @@ impl Carrier {
             identities,
             runtime,
             scope: Arc::new(scope),
-            places: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            calls: Calls::new(MAX_CONNECTIONS, stop),
             locks: Locks::default(),
-            stop,
         }
     }
 
     /// Connects to the manager and answers its requests. If this fails, the manager gets no connection and tells its user.
     pub(crate) fn bring(&self, wanted: v1::BulkWanted) {
-        let Ok(place) = self.places.clone().try_acquire_owned() else {
-            tracing::warn!("a transfer was refused: {MAX_CONNECTIONS} are already running");
-            return;
-        };
         let Ok(address) = wanted.address.parse() else {
             tracing::warn!("a request for a transfer is malformed");
             return;
         };
         let carrier = self.clone();
-        tokio::spawn(async move {
-            let _place = place;
-            let served = carrier.serve(address, wanted);
-            if let Some(Err(error)) = carrier.stop.run_until_cancelled(served).await {
+        let call = async move {
+            if let Err(error) = carrier.serve(address, wanted).await {
                 tracing::warn!(manager = %address, %error, "a transfer has failed");
             }
-        });
+        };
+        if !self.calls.start(call) {
+            tracing::warn!("a transfer was refused: {MAX_CONNECTIONS} are already running");
+        }
     }
 
     async fn serve(&self, address: SocketAddr, wanted: v1::BulkWanted) -> io::Result<()> {

@@ -12,7 +12,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
-use bollard::models::{ContainerSummaryStateEnum as Phase, Volume, VolumeCreateRequest};
+use bollard::models::{
+    ContainerSummary, ContainerSummaryStateEnum as Phase, Volume, VolumeCreateRequest,
+};
 use bollard::query_parameters::{
     EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions,
     RemoveContainerOptionsBuilder, RemoveVolumeOptions,
@@ -119,16 +121,26 @@ impl DockerRuntime {
         }
     }
 
-    /// Removes the containers of ended tasks that have a volume, unless any other container has it.
-    async fn release(&self, name: &str) -> Result<(), RuntimeError> {
-        let filters = HashMap::from([("volume", vec![name])]);
+    /// The containers in any state that pass a filter of the engine.
+    pub(super) async fn containers_with(
+        &self,
+        filter: &str,
+        value: &str,
+    ) -> Result<Vec<ContainerSummary>, RuntimeError> {
+        let filters = HashMap::from([(filter, vec![value])]);
         let options = ListContainersOptionsBuilder::new()
             .all(true)
             .filters(&filters)
             .build();
         let client = self.client(CALL_DEADLINE)?;
         let call = client.list_containers(Some(options));
-        let users = self.call(CALL_DEADLINE, call).await?.value()?;
+        self.call(CALL_DEADLINE, call).await?.value()
+    }
+
+    /// Removes the containers of ended tasks that have a volume, unless any other container has it.
+    async fn release(&self, name: &str) -> Result<(), RuntimeError> {
+        let users = self.containers_with("volume", name).await?;
+        let client = self.client(CALL_DEADLINE)?;
         for user in &users {
             let is_task = user
                 .labels

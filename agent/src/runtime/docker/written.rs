@@ -1,14 +1,13 @@
 //! Finds the volumes and paths of the host to which tasks write.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as Phase, MountPoint};
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use swarmlet_core::model::NodeId;
 use swarmlet_proto::clock;
 
 use super::volumes::is_anonymous;
-use super::{CALL_DEADLINE, DockerRuntime, label};
+use super::{DockerRuntime, label};
 use crate::runtime::RuntimeError;
 use crate::runtime::volume::WrittenMount;
 
@@ -21,14 +20,8 @@ impl DockerRuntime {
         &self,
         node: &NodeId,
     ) -> Result<Vec<WrittenMount>, RuntimeError> {
-        let filters = HashMap::from([("label", vec![format!("{}={node}", label::NODE)])]);
-        let options = ListContainersOptionsBuilder::new()
-            .all(true)
-            .filters(&filters)
-            .build();
-        let client = self.client(CALL_DEADLINE)?;
-        let call = client.list_containers(Some(options));
-        let containers = self.call(CALL_DEADLINE, call).await?.value()?;
+        let of_node = format!("{}={node}", label::NODE);
+        let containers = self.containers_with("label", &of_node).await?;
         let since = (clock::now().0 / 1000).saturating_sub(RECENT_S);
         let counts = |it: &ContainerSummary| {
             let created = it.created.and_then(|at| u64::try_from(at).ok());
