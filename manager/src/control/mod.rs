@@ -24,6 +24,7 @@ mod services;
 mod specs;
 #[cfg(test)]
 mod tests;
+mod update;
 mod verdicts;
 mod volumes;
 mod watch;
@@ -35,10 +36,7 @@ use futures_util::Stream;
 use tonic::{Request, Response, Status};
 
 use swarmlet_core::command::Command;
-use swarmlet_core::data_warnings;
-use swarmlet_core::model::{
-    NetworkId, NodeSpec, Role, Service, ServiceId, Task, UpdateStatus, Version,
-};
+use swarmlet_core::model::{NetworkId, NodeSpec, Role, Service, ServiceId, Task, Version};
 use swarmlet_core::rebalance;
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
@@ -221,49 +219,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::UpdateServiceRequest>,
     ) -> Answer<v1::UpdateServiceResponse> {
-        let mut request = request.into_inner();
-        let images = match request.images {
-            Some(_) => {
-                let state = self.current().await?;
-                self.images(&state, &mut request).await?
-            }
-            None => Images::default(),
-        };
-        let make = |state: &State| {
-            let (service, spec) = self.changed_service(state, &request, &images)?;
-            certificates::check_secrets(state, &spec.name, spec.tls(), self.raft.now())?;
-            // A client that repeats a change waits for the same update, and must learn its result.
-            let is_repeated = spec == service.spec && service.is_updating();
-            let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
-            let mut warnings = ports::warnings(state, &spec);
-            warnings.extend(data_warnings::two_writers(&spec));
-            let told = (
-                service.id.to_string(),
-                earlier.map(|status| status.started_at.0),
-                warnings,
-            );
-            // Nothing is written for an equal specification, because most deployments of a stack change few services.
-            // It does continue a paused update.
-            let is_paused = earlier.is_some_and(UpdateStatus::is_paused);
-            if request.expected == 0 && !is_paused && spec == service.spec {
-                return Ok((None, told));
-            }
-            let command = Command::UpdateService {
-                id: service.id.clone(),
-                expected: expected(service, request.expected),
-                spec: Box::new(spec),
-            };
-            Ok((Some(command), told))
-        };
-        let (effect, (id, earlier_update_ms, warnings)) =
-            self.change(request.expected, make).await?;
-        Ok(Response::new(v1::UpdateServiceResponse {
-            version: effect.version.0,
-            id,
-            changed: effect.changed,
-            earlier_update_ms,
-            warnings: images.warnings.into_iter().chain(warnings).collect(),
-        }))
+        self.update(request.into_inner()).await.map(Response::new)
     }
 
     async fn resolve_image(
