@@ -49,7 +49,6 @@ use crate::leader::volatile::VolatileState;
 use crate::propose::{Effect, Refused};
 use crate::raft::Raft;
 use crate::{managers, propose, random, status};
-use images::Images;
 pub use images::ResolveImage;
 
 /// Maximum number of attempts to change a service that others change at the same moment, usually a running update.
