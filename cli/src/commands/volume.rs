@@ -89,6 +89,11 @@ async fn rm(args: &VolumeRmArgs, client: &Client) -> Result<()> {
 
 async fn give_up(name: &str, client: &Client) -> Result<()> {
     copies::await_stopping(name, client).await?;
+    // The removal itself explains a name without a record.
+    let records = client
+        .volumes(Some(name.to_owned()))
+        .await
+        .unwrap_or_default();
     let request = v1::RemoveVolumeRequest {
         name: name.to_owned(),
     };
@@ -101,6 +106,13 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
             "The old data is still on {holders}: `swarmlet volume use {name} NODE` uses it again, and `swarmlet volume \
              rm --node NODE {name}` deletes it."
         );
+        let latest = records.iter().find(|one| !one.is_per_node);
+        if let Some(latest) = latest.filter(|one| one.hostname != holders) {
+            eprintln!(
+                "Tasks last used the copy on {}. The others are outdated.",
+                latest.hostname
+            );
+        }
     }
     Ok(())
 }

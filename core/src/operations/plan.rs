@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::model::{
-    Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase, RuntimeKind,
-    Service, Task, TaskState, Timestamp, Version, Volume,
+    Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
+    RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
 };
 use crate::scheduler;
 use crate::state::State;
@@ -55,10 +55,12 @@ impl Plan {
 /// # Errors
 /// No reachable node has the volume.
 pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
+    let owner = owner(state, name)?;
+    check_restartable(state, name, owner)?;
     Ok(Plan {
         kind: OperationKind::Backup,
         volumes: vec![name.to_owned()],
-        source: Some(owner(state, name)?.id.clone()),
+        source: Some(owner.id.clone()),
         target: None,
     })
 }
@@ -101,6 +103,7 @@ pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<
     };
     if source == Some(&target.id) {
         check_ready(target)?;
+        check_restartable(state, name, target)?;
     } else {
         check_target(state, &together, target)?;
         check_fenced(state, name)?;
@@ -214,6 +217,21 @@ fn companions(state: &State, name: &str) -> Vec<String> {
             None => return found,
         }
     }
+}
+
+/// A task continues on a drained or paused node, but could not start there again after a stop.
+fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refused> {
+    let mut tasks = state.tasks_on(&node.id);
+    let task = tasks
+        .find(|it| it.is_member() && it.is_live() && it.volumes().iter().any(|one| one == name));
+    let Some(task) = task.filter(|_| node.spec.availability != Availability::Active) else {
+        return Ok(());
+    };
+    let (task, host) = (task.name(), &node.description.hostname);
+    Err(Refused(format!(
+        "task {task} would not start again, because {host} takes no new tasks: run `swarmlet node update \
+         --availability active {host}` or `swarmlet volume move {name} NODE` first"
+    )))
 }
 
 /// A task outlives its daemon. If the volume got another node meanwhile, clients could write to both copies.

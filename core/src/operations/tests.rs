@@ -257,3 +257,24 @@ fn a_move_is_not_abandoned_while_its_target_has_the_last_copy() {
     let steps = advance(&world.state, world.now);
     assert!(matches!(&steps[..], [Command::StepOperation(step)] if step.action == Action::Abandon));
 }
+
+#[test]
+fn a_task_that_could_not_start_again_is_not_stopped() {
+    for availability in [Availability::Drain, Availability::Pause] {
+        let mut world = world(|_| {});
+        assert!(plan_backup(&world.state, "data").is_ok());
+        let node = world.state.node(&node_id(1)).unwrap();
+        let (id, expected, mut spec) = (node.id.clone(), node.version, node.spec.clone());
+        spec.availability = availability;
+        world.ok(Command::UpdateNode { id, expected, spec });
+        settle(&mut world);
+        let refusal = plan_backup(&world.state, "data").unwrap_err().to_string();
+        assert!(
+            refusal.starts_with("task db.1 would not start again"),
+            "{refusal}"
+        );
+        let restore = plan_restore(&world.state, "data", None);
+        assert!(!restore.is_ok_and(|plan| plan.target == Some(node_id(1))));
+        assert!(moving(&world, 2).is_ok());
+    }
+}

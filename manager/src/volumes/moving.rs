@@ -88,7 +88,8 @@ impl Volumes {
         let (services, began) = driven.run(work).await?;
         driven.installed().await?;
         let summary = format!(
-            "Moved {what} from {from} to {to}, held for {}. The old data stays on {from}, and is not used again.",
+            "Moved {what} from {from} to {to}, held for {}. The old data stays on {from}, and is not used again: \
+             `swarmlet volume rm --node {from} NAME` deletes it.",
             seconds(began.elapsed())
         );
         Ok(VolumeDone { summary, services })
