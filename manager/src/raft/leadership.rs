@@ -109,7 +109,7 @@ pub(crate) struct Follow {
     pub(crate) patience: Duration,
 }
 
-/// Keeps `leadership` up to date until `stop` is cancelled.
+/// Keeps `leadership` up to date until `stop` is cancelled or the replica ends. The last value names no leader.
 ///
 /// The library reports elections, but not that other managers have become silent. So this function also checks
 /// periodically. This applies to followers, too: a follower starts an election only if it can win, so it may stay in
@@ -124,19 +124,14 @@ pub(crate) async fn follow(
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = stop.cancelled() => break,
             changed = metrics.changed() => if changed.is_err() {
-                return;
+                break;
             },
             _ = clock.tick() => {}
         }
         let Ok(silence) = this.voter.silence().await else {
-            // This manager no longer participates, and knows no leader.
-            leadership_out.send_modify(|leadership| {
-                leadership.leader = None;
-                leadership.is_self = false;
-            });
-            return;
+            break;
         };
         let mut now = leadership(&metrics.borrow_and_update(), &this.liveness);
         if !now.is_self && silence.is_none_or(|silence| silence > this.patience) {
@@ -151,6 +146,11 @@ pub(crate) async fn follow(
             changed
         });
     }
+    // This manager no longer participates, and knows no leader.
+    leadership_out.send_modify(|leadership| {
+        leadership.leader = None;
+        leadership.is_self = false;
+    });
 }
 
 #[cfg(test)]
