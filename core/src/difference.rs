@@ -155,6 +155,7 @@ fn tasks(found: &mut Found, old: &TaskSpec, new: &TaskSpec) {
         restart: _,
         placement,
         force_update,
+        defaults,
         log_driver,
         networks,
     } = old;
@@ -173,6 +174,9 @@ fn tasks(found: &mut Found, old: &TaskSpec, new: &TaskSpec) {
     found.value("log-driver", &old_log.0, &new_log.0, Clone::clone);
     found.map("log-opt", &old_log.1, &new_log.1, values::unless_secret);
     found.value("force", force_update, &new.force_update, text);
+    found.value("defaults", defaults, &new.defaults, |&schema| {
+        Some(format!("version 0.{}", schema.max(1)))
+    });
 }
 
 fn container(found: &mut Found, old: &ContainerSpec, new: &ContainerSpec) {

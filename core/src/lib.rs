@@ -37,6 +37,7 @@
 //!
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
+//! - [`defaults`] gives a service the defaults of this release with its next change.
 //! - [`private_ports`] keeps ports on a loopback address from other clients.
 //! - [`difference`] lists the fields in which two specifications differ.
 //! - [`data_warnings`] warns about specifications that lose or damage data.
@@ -69,6 +70,7 @@ pub mod condition;
 pub mod data_warnings;
 mod deadline;
 pub mod decision;
+pub mod defaults;
 pub mod deployment;
 pub mod diagnosis;
 pub mod difference;

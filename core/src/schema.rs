@@ -93,6 +93,17 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
     },
     ORIGINS,
+    // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.
+    Feature {
+        name: "the defaults of version 0.2",
+        schema: 2,
+        is_used: |asked| match asked {
+            Asked::Command(
+                Command::CreateService { spec, .. } | Command::UpdateService { spec, .. },
+            ) => spec.task.has_compose_defaults(),
+            _ => false,
+        },
+    },
     Feature {
         name: "reports of full disks under mounts",
         schema: 2,

@@ -55,6 +55,7 @@ fn change_spec(
 ) -> Outcome {
     let service = find(state, id)?;
     let addresses = network::addresses(state, &spec, &service.addresses)?;
+    rules::defaults::keep(&mut spec, &service.spec.task, &service.spec.ports);
     if spec.task == service.spec.task {
         // New tasks share the specification of existing ones in memory.
         spec.task = service.spec.task.clone();

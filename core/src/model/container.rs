@@ -34,6 +34,9 @@ pub struct TaskSpec {
     pub placement: Placement,
     /// A counter. A new value replaces all tasks, even if nothing else has changed.
     pub force_update: u64,
+    /// The schema whose [defaults](crate::defaults) apply; zero for those of version 0.1.0. The leader sets it.
+    #[serde(skip)]
+    pub defaults: u32,
     /// Where the container's output is stored; `None` means the engine's default.
     pub log_driver: Option<LogDriver>,
     /// The networks of the container. Empty: the network [`Network::DEFAULT`]. An
@@ -43,6 +46,15 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// The value of [`defaults`](Self::defaults) from which containers meet what they meet under Docker Compose.
+    pub const COMPOSE_DEFAULTS: u32 = 2;
+
+    /// Whether the defaults of version 0.2 apply. If not, containers must behave as under version 0.1.0.
+    #[must_use]
+    pub fn has_compose_defaults(&self) -> bool {
+        self.defaults >= Self::COMPOSE_DEFAULTS
+    }
+
     /// The container; `None` only if the specification was never validated.
     #[must_use]
     pub fn container(&self) -> Option<&ContainerSpec> {

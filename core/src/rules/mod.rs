@@ -14,6 +14,7 @@
 //! in `tests` fail when a rule changes by accident.
 
 pub(crate) mod constraint;
+pub(crate) mod defaults;
 mod docker_socket;
 pub(crate) mod file;
 pub(crate) mod format_1;

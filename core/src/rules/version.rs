@@ -86,6 +86,8 @@ impl TaskSpec {
             restart,
             placement,
             force_update,
+            // They follow a change, and never are one.
+            defaults: _,
             log_driver,
             networks,
         } = self;

@@ -37,6 +37,8 @@ pub(super) fn service(json: &Value, networks: &[Network]) -> Result<ServiceSpec>
         },
         placement: placement(&template["Placement"])?,
         force_update: template["ForceUpdate"].number(),
+        // The leader sets them.
+        defaults: 0,
         log_driver: template.get("LogDriver").map(|json| LogDriver {
             name: json["Name"]
                 .as_str()

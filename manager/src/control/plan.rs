@@ -72,6 +72,7 @@ pub(super) fn in_deployment(state: &State, mut change: Change) -> Change {
         && let Some(service) = state.service(id)
     {
         deployment::continue_service(state, service, spec);
+        swarmlet_core::defaults::choose(state, Some(service), spec);
     }
     change
 }

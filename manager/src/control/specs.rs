@@ -1,6 +1,7 @@
 //! Derives a service's specification from a request. Real changes and plans share these steps.
 
 use swarmlet_core::data_warnings;
+use swarmlet_core::defaults;
 use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
@@ -40,6 +41,7 @@ impl ControlService {
             None => Images::default(),
         };
         images.set(&mut spec);
+        defaults::choose(state, None, &mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
         warnings.extend(data_warnings::two_writers(&spec));
@@ -60,6 +62,7 @@ impl ControlService {
         let mut spec = services::changed(state, self.features, &service.spec, change)?;
         images.set(&mut spec);
         private_ports::replace_tasks(state, service, &mut spec);
+        defaults::choose(state, Some(service), &mut spec);
         Ok((service, spec))
     }
 }

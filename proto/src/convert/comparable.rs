@@ -20,6 +20,11 @@ const LATER: &[(u32, &Path)] = &[
     // `origins` of a service's `spec` and `previous_spec`.
     (2, &[4, 5, 15]),
     (2, &[4, 8, 15]),
+    // `defaults` of a service's `spec` and `previous_spec`, of tasks, and of the specifications that tasks share.
+    (2, &[4, 5, 8, 200]),
+    (2, &[4, 8, 8, 200]),
+    (2, &[5, 7, 200]),
+    (2, &[6, 200]),
     // Volume.is_per_node. It has no feature: only the end of format 1 sets it, when no older manager runs.
     (2, &[500, 6]),
     // node_volumes, volumes.identity and tasks.volume_identities

@@ -22,6 +22,7 @@ record!(TaskSpec {
     restart,
     placement,
     force_update,
+    defaults,
     log_driver,
     networks
 });

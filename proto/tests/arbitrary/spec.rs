@@ -110,11 +110,11 @@ pub(super) fn task_spec() -> impl Strategy<Value = TaskSpec> {
         group::<RestartPolicy>(),
         placement(),
         any::<u64>(),
-        (option::of(log_driver()), attachments()),
+        (option::of(log_driver()), attachments(), any::<u32>()),
     )
         .prop_map(
             |(containers, limits, reservations, restart, placement, force_update, others)| {
-                let (log_driver, networks) = others;
+                let (log_driver, networks, defaults) = others;
                 TaskSpec {
                     containers,
                     resources: ResourceRequirements {
@@ -124,6 +124,7 @@ pub(super) fn task_spec() -> impl Strategy<Value = TaskSpec> {
                     restart,
                     placement,
                     force_update,
+                    defaults,
                     log_driver,
                     networks,
                 }
