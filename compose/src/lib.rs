@@ -29,6 +29,7 @@
 mod addresses;
 mod backup;
 mod blame;
+mod build;
 mod definitions;
 mod deploy;
 mod documents;
@@ -62,6 +63,7 @@ mod variables;
 mod volume_names;
 mod yaml;
 
+pub use build::{Build, BuildContext, BuildSecret};
 pub use message::{Errors, Message, Position};
 pub use paths::Found;
 pub use project::{Service, Stack, check, name, stack, stack_in};

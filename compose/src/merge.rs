@@ -12,6 +12,8 @@ pub(crate) enum Place {
     Document,
     Services,
     Service,
+    /// A mapping, or the text of its key `context`.
+    Build,
     Healthcheck,
     /// A mapping without own rules, but with `labels`.
     Labelled,
@@ -48,11 +50,15 @@ impl Place {
             (Self::Service, "annotations" | "environment" | "labels" | "sysctls" | "ulimits")
             | (Self::Labelled, "labels") => Self::Pairs,
             (Self::Service, "dns" | "dns_opt" | "dns_search" | "env_file" | "tmpfs") => Self::Texts,
+            (Self::Service, "build") => Self::Build,
+            (Self::Build, "additional_contexts" | "args" | "labels" | "ssh" | "ulimits") => {
+                Self::Pairs
+            }
             (Self::Service, "healthcheck") => Self::Healthcheck,
             (Self::Service, "logging") => Self::Logging,
             (Self::Service, "networks") => Self::Names,
             (Self::Service, "depends_on") => Self::Dependencies,
-            (Self::Service, "extra_hosts") => Self::Hosts,
+            (Self::Service | Self::Build, "extra_hosts") => Self::Hosts,
             _ => Self::Other,
         }
     }
@@ -76,6 +82,11 @@ pub(crate) fn merge(place: Place, earlier: Node, later: Node) -> Node {
             });
             Value::List(both.into_iter().flatten().collect())
         }
+        (Place::Build, first, second) => Value::Map(mappings(
+            place,
+            build(earlier.at, first),
+            build(later.at, second),
+        )),
         // Where a mapping belongs, the reader of the merged file reports the single value.
         (_, _, later @ Value::Scalar { .. }) => later,
         (Place::Hosts, earlier, later) => Value::Map(hosts(earlier, later)),
@@ -121,6 +132,18 @@ pub(crate) fn apply_tags(node: &mut Node) {
 
 fn replaces(place: Place, later: &Node) -> bool {
     later.change != Change::Merge || place == Place::Replaced
+}
+
+/// The entries of `build`, also in its short form.
+fn build(at: Position, value: Value) -> Vec<Entry> {
+    match value {
+        Value::Map(entries) => entries,
+        value => vec![Entry {
+            key: "context".to_owned(),
+            value: Node::new(at.clone(), value),
+            at,
+        }],
+    }
 }
 
 fn is_other_driver(earlier: &[Entry], later: &[Entry]) -> bool {

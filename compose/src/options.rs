@@ -119,7 +119,7 @@ fn security_option(item: &Item<'_>, project: &Project<'_>) -> Option<String> {
 }
 
 /// `NAME:ADDRESS` or `NAME=ADDRESS`, or names with one or more addresses.
-fn extra_hosts(field: &Item<'_>) -> Vec<ExtraHost> {
+pub(crate) fn extra_hosts(field: &Item<'_>) -> Vec<ExtraHost> {
     if !field.is_map() {
         let hosts = field.items().into_iter();
         return hosts.filter_map(|host| host.parsed(str::parse)).collect();
@@ -133,7 +133,7 @@ fn extra_hosts(field: &Item<'_>) -> Vec<ExtraHost> {
 }
 
 /// `nofile: 65536` or `nofile: {soft: 1024, hard: 65536}`.
-fn ulimits(field: &Item<'_>) -> Vec<Ulimit> {
+pub(crate) fn ulimits(field: &Item<'_>) -> Vec<Ulimit> {
     let limit = |entry: Item<'_>| {
         let one = |name| entry.entry(name).and_then(|side| side.number::<i64>());
         let (soft, hard) = if entry.is_map() {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use swarmlet_core::model::{FileKind, FileSpec, NAMESPACE_LABEL, NetworkSpec, ServiceSpec};
 
+use crate::build::Build;
 use crate::definitions::{Definitions, Kind};
 use crate::documents::{self, Scope, Scopes};
 use crate::files::stored;
@@ -52,6 +53,8 @@ pub struct Stack {
 pub struct Service {
     /// Its specification in normal form. It is valid.
     pub spec: ServiceSpec,
+    /// How to build its image.
+    pub build: Option<Build>,
     /// The first entry of `depends_on`: its place in the file, and its key.
     pub(crate) first_dependency: Option<(Position, String)>,
     /// The key that sets its restart condition, with its place in the file.

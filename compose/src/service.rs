@@ -11,8 +11,8 @@ use crate::project::{Project, Service};
 use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
-    blame, deploy, environment, extensions, files, health, mounts, networks, options, order, ports,
-    settings,
+    blame, build, deploy, environment, extensions, files, health, mounts, networks, options, order,
+    ports, settings,
 };
 
 /// The label of a service with its image, as in Docker.
@@ -184,12 +184,10 @@ impl Draft<'_> {
                 }
             }
             "links" => self.links(field),
-            "build" => build(field, &self.container.image),
-            "pull_policy" if field.text() == Some("build") => field.error(NO_BUILD),
-            "pull_policy" => field.ignore("the cluster pulls an image once for each version"),
             "attach" | "develop" => field.ignore("the key has no effect in a cluster"),
             "expose" => field.ignore("containers reach each other on every port without it"),
             // These are read together with other keys.
+            "build" | "pull_policy" => {}
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
             | "healthcheck" | "logging" | "volumes" | "volumes_from" => {}
             name => {
@@ -218,15 +216,6 @@ impl Draft<'_> {
     }
 }
 
-const NO_BUILD: &str = "swarmlet does not build images: build the image, push it to a registry, and name it with image";
-
-fn build(field: &Item<'_>, image: &str) {
-    if image.is_empty() {
-        return field.error(NO_BUILD);
-    }
-    field.ignore("swarmlet does not build images: the image must be in its registry");
-}
-
 /// Reads a service. The second value has further names of services, for [`add_name`].
 pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(String, String)>) {
     let namespace = || (NAMESPACE_LABEL.to_owned(), project.name.clone());
@@ -245,13 +234,17 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         first_dependency: None,
         names: Vec::new(),
     };
-    // `build` depends on `image`, and `container_name` on `network_mode`.
+    // `container_name` depends on `network_mode`.
     let (first, others): (Vec<_>, Vec<_>) = item
         .entries()
         .into_iter()
-        .partition(|field| ["image", "network_mode"].contains(&field.name));
+        .partition(|field| field.name == "network_mode");
     for field in first.iter().chain(&others) {
         draft.field(field);
+    }
+    let build = build::read(item, &draft.container.image, project);
+    if let Some(build) = &build {
+        draft.container.image.clone_from(&build.image);
     }
     networks::attach(item, &mut draft);
     ports::without_mapping(item, &mut draft.spec);
@@ -270,10 +263,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         names,
         ..
     } = draft;
-    if container.image.is_empty()
-        && item.entry("build").is_none()
-        && !project.log.has_error_in(&item.path)
-    {
+    if container.image.is_empty() && !project.log.has_error_in(&item.path) {
         let field = item.entry("image");
         field
             .as_ref()
@@ -293,6 +283,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     }
     let service = Service {
         spec,
+        build,
         first_dependency,
         restart_key: deploy::restart_key(item, section.as_ref())
             .map(|key| (key.at.clone(), key.path.clone())),

@@ -125,6 +125,15 @@ fn shown(stack: &Stack) -> String {
             "service",
             serde_json::to_value(&service.spec).unwrap(),
         );
+        if let Some(build) = &service.build {
+            let mut value = serde_json::to_value(build).unwrap();
+            value["Name"] = service.spec.name.clone().into();
+            let secrets = build.secrets.iter();
+            let secrets = secrets.map(|(id, secret)| format!("{id}: {secret:?}"));
+            value["Secrets"] = secrets.collect();
+            value["Mistakes"] = build.mistakes.as_ref().map(ToString::to_string).into();
+            section(&mut text, "build", value);
+        }
     }
     text
 }
