@@ -15,6 +15,9 @@ pub(crate) struct UpArgs {
     /// Program for hosts that cannot run this one, such as hosts with another processor
     #[arg(long, value_name = "PATH")]
     pub(crate) binary: Vec<PathBuf>,
+    /// Install and start Docker on new hosts that lack it, from the packages of their system
+    #[arg(long)]
+    pub(crate) docker: bool,
     /// Create a separate cluster, even if commands already use one
     #[arg(long)]
     pub(crate) new_cluster: bool,

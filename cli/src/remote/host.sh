@@ -29,6 +29,8 @@ facts() {
     # The third word is the address of this host.
     echo "connection $SSH_CONNECTION"
     [ ! -d /run/systemd/system ] || echo "systemd yes"
+    ! command -v dockerd >/dev/null || echo "dockerd yes"
+    echo "distribution $(distribution)"
     for units in /usr/lib/systemd/system /lib/systemd/system; do
         [ ! -e "$units/swarmlet.service" ] || echo "packaged yes"
     done
@@ -36,6 +38,34 @@ facts() {
     echo "version $("$program" --version)"
     echo "sha256 $(sha256sum <"$program")"
     info
+}
+
+distribution() {
+    (. /etc/os-release && echo "$ID ${VERSION_ID:-}") 2>/dev/null
+}
+
+# Runs a package manager, and repeats it for five minutes while another one holds a lock: a new cloud host installs
+# packages at its first boot.
+unlocked() {
+    for _ in $(seq 60); do
+        text=$(DEBIAN_FRONTEND=noninteractive "$@" 2>&1) && return
+        echo "$text" | grep -Eq "Could not get lock|lock was locked|transaction lock" || break
+        sleep 5
+    done
+    echo "cannot install Docker: $1: $(echo "$text" | grep . | tail -n 1)"
+    return 1
+}
+
+# Installs Docker from the packages of the system, as install.sh does, and starts it.
+engine() {
+    command -v dockerd >/dev/null || case $(distribution) in
+    amzn*) unlocked dnf install --assumeyes docker ;;
+    *)
+        unlocked apt-get --yes --quiet update &&
+            unlocked apt-get --yes --quiet -o DPkg::Options::=--force-confold install docker.io
+        ;;
+    esac || return
+    [ ! -d /run/systemd/system ] || systemctl --quiet enable --now docker
 }
 
 # Says nothing if no daemon runs.
@@ -90,6 +120,7 @@ while read -r task words; do
         info) info ;;
         version) "$program" --version ;;
         doctor) doctor ;;
+        engine) engine ;;
         install) install ;;
         start) systemctl start swarmlet ;;
         init) "$program" init $words ;;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Failures;
 use super::facts::Facts;
-use super::inspect::Inspected;
+use super::inspect::{Inspected, problems};
 use super::plan::Change;
 use super::program::Delivery;
 use crate::args::NodeRoleArgs;
@@ -125,11 +125,31 @@ impl<'a> Work<'a> {
 
     /// Installs the program if it is not the current one, and starts the daemon.
     async fn install(&mut self) -> Result<(), Failures<'a>> {
+        if self.host.needs_engine {
+            self.start_engine().await?;
+        }
         let task = match self.host.facts.is_packaged {
             true => "start",
             false => "install",
         };
         self.run(task, "installed swarmlet").await
+    }
+
+    /// Installs Docker if it is missing, and starts it. Only now can `doctor` check its version and its disks.
+    async fn start_engine(&mut self) -> Result<(), Failures<'a>> {
+        let host = self.host.host;
+        let one = |failure| vec![(host, failure)];
+        if !self.host.facts.has_dockerd {
+            eprintln!("{host}: installing Docker");
+        }
+        self.host.session.done("engine").await.map_err(one)?;
+        let answer = self.host.session.run("doctor").await.map_err(one)?;
+        let problems = problems(&answer.text);
+        if !problems.is_empty() {
+            return Err(problems.into_iter().flat_map(one).collect());
+        }
+        eprintln!("{host}: started Docker");
+        Ok(())
     }
 
     async fn join(&mut self, role: Role, client: &Client) -> Result<(), Failures<'a>> {

@@ -15,6 +15,9 @@ pub(crate) struct Facts {
     /// The address at which the host has accepted this connection. Behind NAT, it is the host's own address.
     pub(super) address: Option<IpAddr>,
     pub(super) has_systemd: bool,
+    pub(super) has_dockerd: bool,
+    /// `ID` and `VERSION_ID` of `/etc/os-release`.
+    pub(super) distribution: String,
     /// Whether a package has installed swarmlet.
     pub(crate) is_packaged: bool,
     pub(super) program: Option<Installed>,
@@ -68,6 +71,8 @@ impl Facts {
                     facts.address = address.and_then(|text| text.parse().ok());
                 }
                 "systemd" => facts.has_systemd = true,
+                "dockerd" => facts.has_dockerd = true,
+                "distribution" => value.clone_into(&mut facts.distribution),
                 "packaged" => facts.is_packaged = true,
                 "version" => {
                     let last = value.split(' ').next_back();
@@ -121,6 +126,7 @@ mod tests {
     #[test]
     fn the_output_of_a_host_is_read() {
         let text = "machine Linux x86_64\nconnection 10.0.0.9 5000 10.0.0.1 22\nsystemd yes\n\
+            dockerd yes\ndistribution debian 13\n\
             version swarmlet 0.1.0\nsha256 ab12  -\ninfo {\"State\":\"active\",\"NodeID\":\"n\",\
             \"ClusterID\":\"c\",\"Role\":\"manager\",\"PID\":1}\n\n";
         let facts = Facts::parse(text);
@@ -129,6 +135,8 @@ mod tests {
             machine: "x86_64".to_owned(),
             address: Some("10.0.0.1".parse().unwrap()),
             has_systemd: true,
+            has_dockerd: true,
+            distribution: "debian 13".to_owned(),
             is_packaged: false,
             program: Some(Installed {
                 version: "0.1.0".to_owned(),

@@ -11,7 +11,19 @@ pub(super) struct Inspected<'a> {
     pub(super) session: Session,
     pub(super) facts: Facts,
     pub(super) delivery: Delivery,
+    /// Whether Docker must be installed or started first.
+    pub(super) needs_engine: bool,
 }
+
+/// What happens if a new host has no running engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingEngine {
+    Refuse,
+    Install,
+}
+
+/// The subject of the findings of `doctor` about the engine.
+const ENGINE: &str = "engine: ";
 
 /// Looks at a host. A host that needs a program gets it as a temporary file, which can already run `doctor`.
 ///
@@ -20,6 +32,7 @@ pub(super) struct Inspected<'a> {
 pub(super) async fn inspect<'a>(
     host: &'a SshHost,
     programs: &[Program],
+    missing: MissingEngine,
 ) -> Result<Inspected<'a>, Vec<Failure>> {
     let one = |failure| vec![failure];
     let mut session = Session::start(host).map_err(one)?;
@@ -42,9 +55,11 @@ pub(super) async fn inspect<'a>(
         return Err(one(does_not_run(version.last_line(), loader)));
     }
     // The problems of a member are those of its whole cluster, such as a lost node that a new one is to replace.
+    let mut needs_engine = false;
     if facts.member.is_none() {
         let answer = session.run("doctor").await.map_err(one)?;
-        let problems = problems(&answer.text);
+        let mut problems = problems(&answer.text);
+        needs_engine = settle_engine(&mut problems, &facts, missing);
         if !problems.is_empty() {
             return Err(problems);
         }
@@ -54,7 +69,33 @@ pub(super) async fn inspect<'a>(
         session,
         facts,
         delivery,
+        needs_engine,
     })
+}
+
+/// Removes the problem of a missing engine if `up` solves it, and returns whether it does.
+fn settle_engine(problems: &mut Vec<Failure>, facts: &Facts, missing: MissingEngine) -> bool {
+    let is_absent =
+        |one: &Failure| one.reason.starts_with(ENGINE) && one.reason.contains("is unavailable");
+    let Some(position) = problems.iter().position(is_absent) else {
+        return false;
+    };
+    let system = facts.distribution.as_str();
+    let has_package =
+        matches!(system.split(' ').next(), Some("debian" | "ubuntu")) || system == "amzn 2023";
+    let remedy = match (missing, facts.has_dockerd, has_package) {
+        (MissingEngine::Install, true, _) | (MissingEngine::Install, _, true) => {
+            problems.remove(position);
+            return true;
+        }
+        (MissingEngine::Install, false, false) => format!(
+            "install Docker on the host: --docker knows Debian, Ubuntu and Amazon Linux 2023, but not {system:?}"
+        ),
+        (MissingEngine::Refuse, false, true) => "add --docker, which installs Docker".to_owned(),
+        (MissingEngine::Refuse, ..) => return false,
+    };
+    problems[position] = Failure::new("Docker is not installed", remedy);
+    false
 }
 
 /// `loader` is that of a dynamically linked program.
@@ -74,7 +115,7 @@ fn does_not_run(said: &str, loader: Option<&str>) -> Failure {
 }
 
 /// The problems in the output of `doctor`.
-fn problems(output: &str) -> Vec<Failure> {
+pub(super) fn problems(output: &str) -> Vec<Failure> {
     let findings = Finding::read_all(output);
     if findings.is_empty() {
         let what = format!("`swarmlet doctor` failed: {}", output.trim());
@@ -105,6 +146,46 @@ mod tests {
         let expected = Failure::new("cluster port: cannot listen on 0.0.0.0:2377", "stop it");
         assert_eq!(problems, [expected]);
         assert_eq!(super::problems(&lines[..2].concat()), []);
+    }
+
+    #[test]
+    fn a_missing_engine_is_installed_on_request_where_the_system_has_it() {
+        let check = |missing, distribution: &str, reason: &str, expected: Result<bool, &str>| {
+            let facts = Facts {
+                distribution: distribution.to_owned(),
+                has_dockerd: reason.contains("too old"),
+                ..Facts::default()
+            };
+            let mut problems = vec![Failure::new(reason, "as doctor says")];
+            let needs = settle_engine(&mut problems, &facts, missing);
+            let found = problems
+                .first()
+                .map_or(Ok(needs), |one| Err(&one.remedy[..12]));
+            assert_eq!(found, expected, "{distribution}");
+        };
+        let absent = "engine: the container engine of a is unavailable: no socket";
+        check(MissingEngine::Install, "ubuntu 24.04", absent, Ok(true));
+        check(MissingEngine::Install, "amzn 2023", absent, Ok(true));
+        check(
+            MissingEngine::Install,
+            "amzn 2",
+            absent,
+            Err("install Dock"),
+        );
+        check(
+            MissingEngine::Refuse,
+            "debian 13",
+            absent,
+            Err("add --docker"),
+        );
+        check(MissingEngine::Refuse, "arch", absent, Err("as doctor sa"));
+        let old = "engine: Docker 19.03 is too old";
+        check(
+            MissingEngine::Install,
+            "debian 13",
+            old,
+            Err("as doctor sa"),
+        );
     }
 
     #[test]

@@ -32,6 +32,7 @@
 //! |---|---|
 //! | a host cannot be reached, its key is unknown, or `sudo` asks for a password | nothing is changed, and the message says what to do |
 //! | the connection to a host breaks, or the user presses Ctrl-C | the host completes its current task. The other hosts complete theirs, and the next step does not begin. |
+//! | with `--docker`, the packages of a host cannot be installed | no host joins, and a repeated call continues |
 //! | a host belongs to another cluster | nothing is changed |
 //! | a host has an older version | it is upgraded, unless it has a package |
 //! | a host has a newer version | nothing is changed: this computer needs the newer version |
@@ -56,7 +57,7 @@ use crate::output::{columns, counted, print};
 use crate::remote::{Chosen, Failure, SavedCluster, SavedFile, SshHost, Target, connect};
 use crate::version::OWN_VERSION;
 use carry_out::{Done, Work, carry_out};
-use inspect::{Inspected, inspect};
+use inspect::{Inspected, MissingEngine, inspect};
 use plan::{Change, Home, Wish, changes, home};
 use program::{Delivery, Program, offered};
 
@@ -78,7 +79,7 @@ pub(crate) async fn run(args: &UpArgs, target: &Target) -> Result<ExitCode> {
     };
     let hosts = distinct(&args.hosts);
     eprintln!("Checking {}.", counted(hosts.len(), "host"));
-    let (ready, mut obstacles) = look(&hosts, &programs).await;
+    let (ready, mut obstacles) = look(&hosts, &programs, args).await;
     let seen: Vec<_> = ready
         .iter()
         .map(|one| (one.host, one.facts.member.as_ref()))
@@ -150,8 +151,13 @@ async fn has_cluster(target: &Target) -> Result<bool> {
 async fn look<'a>(
     hosts: &[&'a SshHost],
     programs: &[Program],
+    args: &UpArgs,
 ) -> (Vec<Inspected<'a>>, Failures<'a>) {
-    let inspected = join_all(hosts.iter().map(|host| inspect(host, programs))).await;
+    let missing = match args.docker {
+        true => MissingEngine::Install,
+        false => MissingEngine::Refuse,
+    };
+    let inspected = join_all(hosts.iter().map(|host| inspect(host, programs, missing))).await;
     let (mut ready, mut obstacles) = (Vec::new(), Vec::new());
     for (host, found) in hosts.iter().zip(inspected) {
         match found {
@@ -211,7 +217,12 @@ fn shown(hosts: &[Inspected<'_>], changes: &[Change]) -> String {
         let installed = one.facts.program.as_ref();
         let installed = installed.map_or("", |program| program.version.as_str());
         let text = step(&one.delivery, installed, *change);
-        vec![one.host.to_string(), text]
+        let engine = match (one.needs_engine, one.facts.has_dockerd) {
+            (false, _) => "",
+            (true, false) => "install Docker, ",
+            (true, true) => "start Docker, ",
+        };
+        vec![one.host.to_string(), format!("{engine}{text}")]
     });
     columns(&["HOST", "PLAN"], &rows.collect::<Vec<_>>()) + "\n"
 }
