@@ -10,6 +10,7 @@ mod cluster;
 mod images;
 
 mod aws;
+mod comparison;
 mod docker_tools;
 mod facts;
 mod faults;

@@ -1,0 +1,8 @@
+# Compose creates a missing absolute path. A task that moves must not start with an empty directory.
+#
+# flags: --wait-timeout 10s
+# differs: host: deployment => failed
+# warning: must exist on the host of each task
+# manual: an absolute path, other than those of every host
+services:
+  app: {image: probe, volumes: ["${OUTSIDE}/missing:/data"], command: []}
