@@ -21,6 +21,7 @@
 //! * `tunnel`: datagrams of this host's balancer to private ports of other hosts;
 //! * `sessions`: which task gets a client's datagrams to a service;
 //! * `refusals`: answers to connections that the kernel drops;
+//! * `pings`: replies for services and for tasks of other hosts;
 //! * `names`: what a name means to a container;
 //! * `resolver`: DNS for containers;
 //! * `inbound`: connections that other relays ask for;
@@ -117,8 +118,8 @@
 //! # Limits
 //!
 //! IPv4 only, Linux 5.9 or later, one node per host, Docker runtime only. The host itself reaches only its own
-//! containers. ICMP, multicast and broadcast are not carried. The relays are slower than an unencrypted overlay:
-//! `docs/performance.md` has the figures.
+//! containers. Pings are answered; other ICMP, multicast and broadcast are not carried. The relays are slower than an
+//! unencrypted overlay: `docs/performance.md` has the figures.
 
 mod buffer;
 mod carry;
@@ -131,6 +132,7 @@ mod link;
 mod names;
 mod outbound;
 mod packet;
+mod pings;
 mod refusals;
 pub mod relay;
 mod resolver;

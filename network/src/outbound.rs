@@ -212,7 +212,8 @@ impl Outbound {
         });
     }
 
-    async fn probe(&self, id: &str, address: SocketAddr) -> Result<(), Failure> {
+    /// Connects to a task, and resets the connection.
+    pub(crate) async fn probe(&self, id: &str, address: SocketAddr) -> Result<(), Failure> {
         let index = self.tables.current();
         let (task, end) = find(&index, id, address, address.port())?;
         if task.node == index.table().node {

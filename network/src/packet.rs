@@ -16,7 +16,7 @@ const UDP_HEADER_LEN: usize = 8;
 /// network that can carry IPv6 needs shorter ones.
 const FRAGMENT_LEN: usize = 1280 - IP_HEADER_LEN;
 /// No packet is longer than this.
-const MAX_PACKET: usize = u16::MAX as usize;
+pub(crate) const MAX_PACKET: usize = u16::MAX as usize;
 
 /// `IPPROTO_RAW`: packets are sent with their IP headers, and none are received.
 const WITH_HEADERS: i32 = 255;
@@ -51,9 +51,21 @@ impl Sender {
         payload: &[u8],
     ) -> io::Result<()> {
         let datagram = datagram(source, destination, payload)?;
+        self.send_packet(UDP, *source.ip(), *destination.ip(), &datagram)
+    }
+
+    /// As [`Self::send`], for a message of any protocol, with that protocol's header.
+    pub(crate) fn send_packet(
+        &self,
+        protocol: u8,
+        source: Ipv4Addr,
+        destination: Ipv4Addr,
+        message: &[u8],
+    ) -> io::Result<()> {
+        let to = SocketAddrV4::new(destination, 0).into();
         let send = |identification, max| {
-            packets(source, destination, &datagram, identification, max)
-                .try_for_each(|packet| self.socket.send_to(&packet, &destination.into()).map(drop))
+            packets(protocol, source, destination, message, identification, max)
+                .try_for_each(|packet| self.socket.send_to(&packet, &to).map(drop))
         };
         // The kernel chooses the identification of a packet that has none.
         match send(0, MAX_PACKET) {
@@ -101,6 +113,23 @@ pub(crate) struct Fragment {
     offset: u16,
 }
 
+/// The Internet checksum (RFC 1071).
+pub(crate) fn checksum(bytes: &[u8]) -> u16 {
+    let words = bytes.chunks(2);
+    let mut sum: u32 = words
+        .map(|word| {
+            u32::from(u16::from_be_bytes([
+                word[0],
+                word.get(1).copied().unwrap_or(0),
+            ]))
+        })
+        .sum();
+    while sum > 0xffff {
+        sum = (sum & 0xffff) + (sum >> 16);
+    }
+    !(sum as u16)
+}
+
 /// Adds the UDP header.
 fn datagram(
     source: SocketAddrV4,
@@ -122,8 +151,9 @@ fn datagram(
 
 /// Splits a datagram into packets with at most `max` bytes after the IP header.
 fn packets(
-    source: SocketAddrV4,
-    destination: SocketAddrV4,
+    protocol: u8,
+    source: Ipv4Addr,
+    destination: Ipv4Addr,
     datagram: &[u8],
     identification: u16,
     max: usize,
@@ -139,7 +169,7 @@ fn packets(
             offset: (number * units) as u16 | more,
         };
         [
-            &ip_header(UDP, *source.ip(), *destination.ip(), fragment)[..],
+            &ip_header(protocol, source, destination, fragment)[..],
             part,
         ]
         .concat()
@@ -157,12 +187,13 @@ mod tests {
     fn split(payload: usize, max: usize) -> Vec<(usize, bool)> {
         let datagram = datagram(SOURCE, DESTINATION, &vec![7; payload]).unwrap();
         let mut joined: Vec<u8> = Vec::new();
-        let offsets = packets(SOURCE, DESTINATION, &datagram, 1, max).map(|packet| {
-            let field = u16::from_be_bytes([packet[6], packet[7]]);
-            joined.extend(&packet[IP_HEADER_LEN..]);
-            let offset = usize::from(field & !MORE_FRAGMENTS) * 8;
-            (offset, field & MORE_FRAGMENTS != 0)
-        });
+        let offsets =
+            packets(UDP, *SOURCE.ip(), *DESTINATION.ip(), &datagram, 1, max).map(|packet| {
+                let field = u16::from_be_bytes([packet[6], packet[7]]);
+                joined.extend(&packet[IP_HEADER_LEN..]);
+                let offset = usize::from(field & !MORE_FRAGMENTS) * 8;
+                (offset, field & MORE_FRAGMENTS != 0)
+            });
         let offsets = offsets.collect();
         assert_eq!(joined, datagram);
         offsets

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::{RecvFlags, recv};
@@ -17,10 +18,11 @@ use tokio::net::UdpSocket;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use crate::judge;
-use crate::packet::{Fragment, IP_HEADER_LEN, ip_header, raw_socket};
+use crate::outbound::Outbound;
+use crate::packet::{Fragment, IP_HEADER_LEN, checksum, ip_header, raw_socket};
 use crate::table::Table;
 use crate::tables::Tables;
+use crate::{judge, pings};
 
 /// Pause before a bridge is looked for again. The engine creates it together with the first container.
 const RETRY: Duration = Duration::from_millis(200);
@@ -29,9 +31,10 @@ const TCP_HEADER_LEN: usize = 20;
 const TCP: u8 = 6;
 const RESET_AND_ACK: u8 = 0x14;
 
-/// Watches the bridges of this host.
+/// Watches the bridges of this host, also for [`pings`].
 pub(crate) struct Refusals {
     tables: Tables,
+    outbound: Arc<Outbound>,
     bridges: HashMap<String, Watch>,
 }
 
@@ -45,9 +48,10 @@ impl Drop for Watch {
 }
 
 impl Refusals {
-    pub(crate) fn new(tables: Tables) -> Self {
+    pub(crate) fn new(tables: Tables, outbound: Arc<Outbound>) -> Self {
         Self {
             tables,
+            outbound,
             bridges: HashMap::new(),
         }
     }
@@ -61,7 +65,8 @@ impl Refusals {
         self.bridges.retain(|name, _| wanted.contains(&name));
         for name in wanted {
             if !self.bridges.contains_key(name) {
-                let watch = watch(name.clone(), raw_socket()?, self.tables.clone());
+                let outbound = Arc::clone(&self.outbound);
+                let watch = watch(name.clone(), raw_socket()?, self.tables.clone(), outbound);
                 let watch = tokio::spawn(watch);
                 self.bridges
                     .insert(name.clone(), Watch(watch.abort_handle()));
@@ -77,9 +82,22 @@ impl Refusals {
 }
 
 /// Looks for the bridge again whenever it vanishes: users can remove unused networks from the engine.
-async fn watch(bridge: String, sender: Socket, tables: Tables) {
+async fn watch(bridge: String, sender: Socket, tables: Tables, outbound: Arc<Outbound>) {
     loop {
-        if let Err(error) = refuse(&bridge, &sender, &tables).await {
+        // Only the socket of `refuse` notices the end of a bridge. Refusals matter more, so pings cannot end them.
+        let pings = async {
+            loop {
+                let Err(error) = pings::answer(&bridge, &tables, &outbound).await;
+                tracing::debug!(bridge, %error, "cannot answer pings");
+                sleep(RETRY).await;
+            }
+        };
+        let ended: io::Result<()> = tokio::select! {
+            biased;
+            ended = refuse(&bridge, &sender, &tables) => ended,
+            never = pings => never,
+        };
+        if let Err(error) = ended {
             tracing::debug!(bridge, %error, "cannot watch a bridge");
         }
         sleep(RETRY).await;
@@ -148,18 +166,6 @@ impl Attempt {
         tcp[16..18].copy_from_slice(&checksum.to_be_bytes());
         [&ip[..], &tcp].concat()
     }
-}
-
-/// The Internet checksum of an even number of bytes (RFC 1071).
-fn checksum(bytes: &[u8]) -> u16 {
-    let words = bytes.chunks_exact(2);
-    let mut sum: u32 = words
-        .map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])))
-        .sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !(sum as u16)
 }
 
 #[cfg(test)]

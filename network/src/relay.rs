@@ -139,6 +139,7 @@ impl Relay {
         let published = Arc::new(Published::new(&outbound));
         let owner = Owner {
             config,
+            refusals: Refusals::new(tables.clone(), Arc::clone(&outbound)),
             outbound,
             inbound: Arc::new(Inbound::new(
                 tables.clone(),
@@ -147,7 +148,6 @@ impl Relay {
             )),
             datagrams,
             links,
-            refusals: Refusals::new(tables.clone()),
             chooser,
             tables,
             certificate: None,
