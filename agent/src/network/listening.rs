@@ -36,11 +36,15 @@ const UDP_PATIENCE: Duration = Duration::from_secs(60);
 /// A program that reopens its port, for example to restart a worker, does not lose it.
 const FORGET_AFTER: Duration = Duration::from_secs(2);
 
-/// The first port that Linux uses for programs that do not choose one. These ports are mostly open for moments, for a
-/// single client that was told the number.
+/// The first port that Linux uses for programs that do not choose one. Servers use such ports too, as gRPC does
+/// 50051, but some programs open one for each client that is told the number.
 const FIRST_EPHEMERAL: u16 = 32_768;
 
-/// How long such a port must be open before it is reported.
+/// After this many such ports were open only briefly, the program is taken for one that does this all the time. Reports
+/// about these ports would then use up the [`Pace`], and delay those about its other ports.
+const MAX_BRIEF: usize = 3;
+
+/// How long such a port of such a program must be open before it is reported.
 const EPHEMERAL_AFTER: Duration = Duration::from_secs(10);
 
 /// The interval for a task in the host's network whose ports answer. Each read lists the sockets of all such tasks.
@@ -124,6 +128,7 @@ async fn run(subject: Subject, reports: mpsc::Sender<Listening>) {
     let started = Instant::now();
     let mut known = subject.known.clone();
     let mut history = History::new(known.ports.clone(), started);
+    history.published = subject.targets.iter().map(|target| target.port).collect();
     let mut prober = Prober::new(&subject.targets, known.probed.clone(), started);
     loop {
         let before = known.clone();
@@ -205,6 +210,10 @@ async fn probe(prober: &mut Prober, subject: &Subject, read: Option<&[Socket]>) 
 struct History {
     /// When each port was seen for the first and for the last time.
     seen: BTreeMap<u16, (Instant, Instant)>,
+    /// The ports from [`FIRST_EPHEMERAL`] up that were open only briefly; at most [`MAX_BRIEF`].
+    brief: BTreeSet<u16>,
+    /// The targets of published ports, which never are ephemeral.
+    published: BTreeSet<u16>,
     reported: Vec<u16>,
     pace: Pace,
     /// When the container was started or the ports have changed.
@@ -218,6 +227,8 @@ impl History {
         let listed = ports.filter(|port| *port != ContainerStatus::ALL_PORTS);
         Self {
             seen: listed.map(|port| (port, (now, now))).collect(),
+            brief: BTreeSet::new(),
+            published: BTreeSet::new(),
             reported,
             pace: Pace::default(),
             changed_at: now,
@@ -228,8 +239,15 @@ impl History {
         for &port in ports {
             self.seen.entry(port).or_insert((now, now)).1 = now;
         }
-        self.seen
-            .retain(|_, (_, last)| now.duration_since(*last) < FORGET_AFTER);
+        self.seen.retain(|&port, (first, last)| {
+            let stays = now.duration_since(*last) < FORGET_AFTER;
+            let was_brief =
+                port >= FIRST_EPHEMERAL && last.duration_since(*first) < EPHEMERAL_AFTER;
+            if !stays && was_brief && self.brief.len() < MAX_BRIEF {
+                self.brief.insert(port);
+            }
+            stays
+        });
     }
 
     /// The ports that count at the moment.
@@ -239,7 +257,10 @@ impl History {
             let was_reported = [*port, ContainerStatus::ALL_PORTS]
                 .iter()
                 .any(|port| self.reported.contains(port));
-            let counts = *port < FIRST_EPHEMERAL || open_for >= EPHEMERAL_AFTER || was_reported;
+            let is_doubtful = *port >= FIRST_EPHEMERAL
+                && self.brief.len() >= MAX_BRIEF
+                && !self.published.contains(port);
+            let counts = !is_doubtful || open_for >= EPHEMERAL_AFTER || was_reported;
             counts.then_some(*port)
         };
         let ports: Vec<u16> = self.seen.iter().filter_map(counts).collect();
@@ -315,12 +336,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn callback_ports_count_only_if_they_stay_open() {
-        let open: Vec<(u64, &[u16])> = (0..12)
-            .map(|second| (second * 1000, &[40_000][..]))
+    async fn a_high_port_is_reported_like_any_other() {
+        let seen: [(u64, &[u16]); 3] = [(0, &[]), (200, &[50_051]), (90_000, &[40_000, 50_051])];
+        let expected = [(200, vec![50_051]), (90_000, vec![40_000, 50_051])];
+        assert_eq!(reports(&seen), expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ports_for_single_clients_delay_no_other_port() {
+        // Each second has another callback port. Port 80 opens after 100 s, and port 50051 after 200 s.
+        let ports = |second: u16| -> Vec<u16> {
+            let lasting = [(100, 80), (200, 50_051)].into_iter();
+            let open = lasting.filter_map(|(from, port)| (second >= from).then_some(port));
+            open.chain([40_000 + second]).collect()
+        };
+        let all: Vec<(u64, Vec<u16>)> = (0..300)
+            .map(|second| (u64::from(second) * 1000, ports(second)))
             .collect();
-        assert_eq!(reports(&open), [(10_000, vec![40_000])]);
-        assert_eq!(reports(&open[..9]), []);
+        let seen: Vec<(u64, &[u16])> = all.iter().map(|(at, ports)| (*at, &ports[..])).collect();
+        let mut late = reports(&seen);
+        late.retain(|(at, _)| *at > 20_000);
+        assert_eq!(late, [(100_000, vec![80]), (210_000, vec![80, 50_051])]);
     }
 
     #[tokio::test(start_paused = true)]
