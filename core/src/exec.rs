@@ -8,7 +8,7 @@ use crate::state::State;
 /// The task for a command.
 #[derive(Debug, Clone, Copy)]
 pub struct Chosen<'a> {
-    /// The task. For a command, it is running.
+    /// The task. For a command, its container runs.
     pub task: &'a Task,
     /// Its node, which is ready.
     pub node: &'a Node,
@@ -60,8 +60,9 @@ pub enum NoTask {
     },
 }
 
-/// Chooses one of the `named` tasks: a running task on the node `near` if there is one, and the lowest slot. Tasks that
-/// are about to stop come last. `target` is the text by which the user named the tasks.
+/// Chooses one of the `named` tasks: one on the node `near` if there is one, and the lowest slot. Its container must
+/// run. Tasks that are not healthy come later, and those that are about to stop come last. `target` is the text by
+/// which the user named the tasks.
 ///
 /// # Errors
 /// [`NoTask`] if none of them runs on a node that is ready.
@@ -73,7 +74,7 @@ pub fn choose<'a>(
 ) -> Result<Chosen<'a>, NoTask> {
     let running: Vec<(&Task, &Node)> = named
         .iter()
-        .filter(|task| task.status.state == TaskState::Running)
+        .filter(|task| has_process(task))
         .filter_map(|task| Some((*task, state.node(task.node.as_ref()?)?)))
         .collect();
     let ready = || {
@@ -82,7 +83,12 @@ pub fn choose<'a>(
     };
     let best = ready().min_by_key(|(task, node)| {
         let stays = task.desired == TaskState::Running;
-        (Reverse(stays), node.id != *near, task.slot, &task.id)
+        (
+            Reverse((stays, task.is_healthy())),
+            node.id != *near,
+            task.slot,
+            &task.id,
+        )
     });
     if let Some((task, node)) = best {
         return Ok(Chosen {
@@ -135,6 +141,15 @@ pub fn choose_for_copy<'a>(
         }
     }
     Ok(chosen)
+}
+
+/// A task is `Starting` from before its container exists until it is healthy.
+fn has_process(task: &Task) -> bool {
+    let container = task.status.container.as_ref();
+    match task.status.state {
+        TaskState::Starting => container.is_some_and(|container| container.pid != 0),
+        state => state == TaskState::Running,
+    }
 }
 
 fn running_or_latest<'a>(
@@ -208,6 +223,23 @@ mod tests {
         }
         // A node without a task of the service.
         assert!(chosen(&world, 9).starts_with("ng.1 "));
+    }
+
+    #[test]
+    fn a_task_that_is_not_healthy_yet_is_chosen_if_no_other_is() {
+        let world = world();
+        let mut tasks = world.members();
+        tasks.sort_by_key(|task| task.slot);
+        let check = |tasks: &[Task]| {
+            let chosen = choose(&world.state, &Vec::from_iter(tasks), &node_id(9), "ng");
+            chosen.map_or_else(|error| error.to_string(), |chosen| chosen.task.name())
+        };
+        tasks[0].status.state = TaskState::Starting;
+        tasks[0].status.container = None;
+        assert!(check(&tasks[..1]).starts_with("task ng.1 is not running (starting)"));
+        tasks[0].status.container.get_or_insert_default().pid = 7;
+        assert_eq!(check(&tasks[..1]), "ng.1");
+        assert_eq!(check(&tasks), "ng.2");
     }
 
     #[test]
