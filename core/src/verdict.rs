@@ -12,6 +12,7 @@
 //! |---|---|
 //! | its update is paused or rolled back | the updater's decision |
 //! | a slot fails again and again | [`MAX_FAILURES`] failures in a row |
+//! | a task is never healthy | its start period, if that has 5 minutes or more; otherwise it counts as one failure |
 //! | the restart policy gives up a task that failed | all other tasks run or have ended |
 //! | no node can run a task | [`Goal::patience`] |
 //! | a task fails its checks and is not replaced | [`UNHEALTHY`] |
@@ -223,6 +224,7 @@ impl Case<'_> {
     /// Why the service's own tasks will not all run.
     fn failure(&self) -> Option<Failure> {
         let failure = self.tally.crashing().or_else(|| self.tally.given_up());
+        let failure = failure.or_else(|| self.tally.never_healthy(self.goal.since));
         failure.or_else(|| self.no_node().or_else(|| self.stuck()))
     }
 

@@ -175,6 +175,12 @@ pub struct HealthCheck {
     pub timing: HealthTiming,
 }
 
+impl HealthCheck {
+    /// The start period if neither the service nor its image has one. It is half of the default progress deadline, so
+    /// that an update fails with the output of the check.
+    pub const DEFAULT_START_PERIOD: Duration = Duration::from_secs(5 * 60);
+}
+
 /// The command of a health check.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]

@@ -86,6 +86,14 @@ impl Task {
                 .any(|port| (port.protocol, port.target) == (protocol, target))
     }
 
+    /// The network through which its container reaches the outside, and gets connections to published ports. The
+    /// engine chooses the first by name that is not internal.
+    #[must_use]
+    pub fn main_network(&self) -> Option<&TaskNetwork> {
+        let networks = self.networks.iter();
+        networks.min_by_key(|network| (network.internal, &network.name))
+    }
+
     /// Whether its node has reported an open TCP port in a network of the cluster.
     #[must_use]
     pub fn listens(&self) -> bool {
@@ -291,6 +299,10 @@ impl TaskStatus {
     /// The maximum length of a message and of an error in bytes. People read them in a table column, and one log
     /// entry contains hundreds of them.
     pub const MAX_TEXT_BYTES: usize = 2048;
+
+    /// The message of a task that failed without ever being healthy, although it had at least
+    /// [`DEFAULT_START_PERIOD`](super::HealthCheck::DEFAULT_START_PERIOD).
+    pub const NEVER_HEALTHY: &str = "not healthy in time";
 }
 
 /// What the runtime reports about a task's container.

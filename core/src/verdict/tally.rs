@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Aim, MAX_FAILURES};
 use crate::model::{
     Condition, Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task,
-    TaskState, Timestamp, UpdateState,
+    TaskState, TaskStatus, Timestamp, UpdateState,
 };
 use crate::restart_policy::is_over;
 use crate::state::State;
@@ -258,6 +258,30 @@ impl<'a> Tally<'a> {
             ended.map_or("no reason given", error_of)
         );
         Some(self.failure(reason, ended))
+    }
+
+    /// Fails the service if a task has used up a long start period since this time. Further attempts would take as
+    /// long. During an update, the updater decides.
+    pub(super) fn never_healthy(&self, since: Timestamp) -> Option<Failure> {
+        let is_missing = |slot: u32| {
+            let mut newest = self.newest.iter();
+            newest.any(|task| task.slot == slot && !self.is_well(task))
+        };
+        let task = self.counted.iter().copied().find(|task| {
+            let status = &task.status;
+            status.message == TaskStatus::NEVER_HEALTHY
+                && status.at >= since
+                && is_missing(task.slot)
+        });
+        let task = task.filter(|_| !self.updating)?;
+        let reason = format!(
+            "service {}: task {} did not become healthy in its start period: {}; if it needs more time, raise \
+             start_period or --health-start-period",
+            self.service.spec.name,
+            task.name(),
+            error_of(task)
+        );
+        Some(self.failure(reason, Some(task)))
     }
 
     /// Fails the service if all its missing tasks have been given up.

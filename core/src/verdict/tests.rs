@@ -127,6 +127,25 @@ fn needs(name: &str, condition: Condition) -> Vec<Dependency> {
 }
 
 #[test]
+fn a_task_that_uses_up_a_long_start_period_fails_the_service_at_once() {
+    let mut waiting = Waiting::new(1, |_| {});
+    waiting.tell(1, TaskState::Starting, |_| {});
+    waiting.world.pass(Duration::from_secs(300));
+    assert_eq!(waiting.verdict(), "open");
+    waiting.tell(1, TaskState::Failed, |status| {
+        TaskStatus::NEVER_HEALTHY.clone_into(&mut status.message);
+        status.error = Some("unhealthy container".to_owned());
+    });
+    let expected = "service web: task web.1 did not become healthy in its start period: unhealthy container; if it \
+                    needs more time, raise start_period or --health-start-period";
+    assert_eq!(waiting.verdict(), expected);
+    // The next command waits for the next task.
+    waiting.world.pass(MOMENT);
+    waiting.again(Aim::Tasks);
+    assert_eq!(waiting.verdict(), "open");
+}
+
+#[test]
 fn a_new_service_is_watched_as_long_as_an_updated_one() {
     let mut waiting = Waiting::new(2, |spec| spec.update.monitor = Some(MONITOR * 4));
     waiting.world.pass(MONITOR * 8);

@@ -12,6 +12,7 @@ mod creations;
 mod events;
 mod exec;
 mod files;
+mod hosts;
 mod identity;
 mod image;
 mod inspect;
@@ -25,6 +26,7 @@ mod options;
 mod pulls;
 mod resolve;
 mod shutdown;
+mod start_period;
 mod steps;
 mod storage;
 mod volume_users;
@@ -87,6 +89,8 @@ mod label {
     pub(super) const TASK: &str = "swarmlet.task.id";
     pub(super) const TASK_NAME: &str = "swarmlet.task.name";
     pub(super) const PORTS: &str = "swarmlet.task.ports";
+    /// The network whose address the balancer and the checks use; see [`hosts`](super::hosts).
+    pub(super) const MAIN_NETWORK: &str = "swarmlet.task.network";
     pub(super) const NETWORK: &str = "swarmlet.network.id";
     /// The run of the engine that started the container; see [`shutdown`](super::shutdown).
     pub(super) const ENGINE_RUN: &str = "swarmlet.engine.run";

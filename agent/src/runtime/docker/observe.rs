@@ -40,6 +40,7 @@ pub(super) fn container(
     image_volumes.truncate(ContainerStatus::MAX_IMAGE_VOLUMES);
     let ports = label(label::PORTS).map_or_else(Vec::new, |text| ports_from_text(text));
     let host = found.host_config.as_ref();
+    let networks = found.network_settings.as_ref();
     Ok(Some(Container {
         task,
         task_name: label(label::TASK_NAME).cloned().unwrap_or_default(),
@@ -48,7 +49,7 @@ pub(super) fn container(
             .pid
             .and_then(|pid| u32::try_from(pid).ok())
             .unwrap_or(0),
-        address: found.network_settings.as_ref().and_then(address),
+        address: networks.and_then(|all| address(all, label(label::MAIN_NETWORK))),
         host_address: host.and_then(|config| host_address(config, &ports)),
         ports,
         state: container_state(state)?,
@@ -121,10 +122,10 @@ fn host_address(config: &HostConfig, ports: &[TaskPort]) -> Option<IpAddr> {
 }
 
 /// Returns the container's address in one of the engine's networks, if it has one.
-fn address(settings: &NetworkSettings) -> Option<IpAddr> {
+fn address(settings: &NetworkSettings, main: Option<&String>) -> Option<IpAddr> {
     let networks = settings.networks.as_ref()?;
     let parse = |name: &str| networks.get(name)?.ip_address.as_ref()?.parse().ok();
-    parse("bridge").or_else(|| {
+    parse(main.map_or("bridge", String::as_str)).or_else(|| {
         // Sorted by name, so that the same network is chosen each time.
         let mut names: Vec<&String> = networks.keys().collect();
         names.sort();

@@ -12,7 +12,7 @@ use swarmlet_core::model::{Task, TaskId, TaskPort};
 
 use super::creations::Creation;
 use super::shutdown::Run;
-use super::{Answer, CALL_DEADLINE, DockerRuntime, create, label, network};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, create, hosts, label, network};
 use crate::runtime::{Container, ContainerState, RuntimeError, Scope, socket_relay};
 
 /// Time limit for creating a container, which includes copying the image's files into new volumes. The request ends
@@ -57,6 +57,7 @@ impl DockerRuntime {
         };
         let id = self.creations.wait(&task.id, creation).await?;
         self.identities.note(&task.id, &id);
+        self.fill_hosts(scope, task, &id).await?;
         if let Err(error) = self.connect_and_start(task, &id).await {
             if !matches!(error, RuntimeError::Unavailable(_)) {
                 // The container is bound to these ports, so another attempt cannot use it.
@@ -88,6 +89,8 @@ impl DockerRuntime {
         }
         let mut body = create::body(scope, task, ports)?;
         create::cap_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
+        hosts::mount(scope, task, &mut body)?;
+        self.add_start_period(task, &mut body).await?;
         if let Some(run) = self.default_network().await? {
             let labels = body.labels.get_or_insert_default();
             labels.insert(label::ENGINE_RUN.to_owned(), run);

@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use swarmlet_core::check;
 use swarmlet_core::model::{
-    Check, ContainerStatus, PortSpec, Protocol, ProxyProtocol, TaskState, Timestamp,
-    UnhealthyAction,
+    Check, ContainerStatus, HealthCheck, PortSpec, Protocol, ProxyProtocol, TaskState, TaskStatus,
+    Timestamp, UnhealthyAction,
 };
 
 use super::Entry;
@@ -72,7 +72,7 @@ impl Entry {
     pub(in crate::worker) fn follow(&mut self, container: &Container, now: Timestamp) {
         if let Some(error) = &self.ends_with {
             if !container.is_running() {
-                self.end(TaskState::Failed, "failed", Some(error.clone()), now);
+                self.end_unhealthy(error.clone(), now);
             }
             return;
         }
@@ -155,8 +155,17 @@ impl Entry {
             self.ends_with = Some(error);
         } else {
             // Reported before the container has stopped, so that its successor can start early.
-            self.end(TaskState::Failed, "failed", Some(error), now);
+            self.end_unhealthy(error, now);
         }
+    }
+
+    fn end_unhealthy(&mut self, error: String, now: Timestamp) {
+        let had_time = now.since(self.status.at) >= HealthCheck::DEFAULT_START_PERIOD;
+        let message = match self.status.state {
+            TaskState::Starting if had_time => TaskStatus::NEVER_HEALTHY,
+            _ => "failed",
+        };
+        self.end(TaskState::Failed, message, Some(error), now);
     }
 
     fn eject(&mut self, ejected: bool) {

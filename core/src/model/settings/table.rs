@@ -127,7 +127,7 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         3 => start_period: Duration {
             flag: "health-start-period", compose: "start_period", docker: Filled("StartPeriod"),
-            help: "Time after the start in which failures do not count [default: the image's, or 0s]",
+            help: "Time after the start in which failures do not count, until the first pass [default: the image's, or 5m]",
         }
         #[serde(serialize_with = "nanoseconds")]
         5 => start_interval: Duration {

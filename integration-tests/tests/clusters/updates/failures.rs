@@ -110,7 +110,8 @@ fn a_start_first_update_to_what_is_never_healthy_leaves_the_old_five() {
     for host in cluster.hosts.iter() {
         let check = "--interval=500ms --retries=2 CMD [\"/bin/sh\",\"-c\",\"/bin/sh\"]";
         make_checked_image(host, "well", Some(check)).unwrap();
-        let check = "--interval=500ms --retries=2 CMD [\"/bin/sh\",\"-c\",\"/nowhere\"]";
+        let check =
+            "--interval=500ms --retries=2 --start-period=1s CMD [\"/bin/sh\",\"-c\",\"/nowhere\"]";
         make_checked_image(host, "ill", Some(check)).unwrap();
     }
     let before = five(&cluster, &["--update-order=start-first", "well"]);
