@@ -65,7 +65,7 @@ mod yaml;
 
 pub use build::{Build, BuildContext, BuildSecret};
 pub use message::{Errors, Message, Position};
-pub use paths::Found;
+pub use paths::{Access, Found};
 pub use project::{Service, Stack, check, name, stack, stack_in};
 pub use sources::{ReadFile, Source};
 pub use swarmlet_core::model::{NAMESPACE_LABEL, is_of};

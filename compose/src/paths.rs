@@ -50,18 +50,47 @@ pub enum Found {
     File {
         /// Its content.
         content: Vec<u8>,
-        /// Whether its owner may execute it.
-        is_executable: bool,
+        /// Its owner and permissions.
+        access: Access,
     },
     /// A directory, with the names of its entries.
-    Directory(Vec<String>),
+    Directory(Vec<String>, Access),
+}
+
+/// The owner and the permissions of a file or a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Access {
+    /// The owner.
+    pub uid: u32,
+    /// The group.
+    pub gid: u32,
+    /// The permissions, up to 7777.
+    pub mode: u32,
+}
+
+impl Access {
+    /// That of a directory which the engine creates.
+    pub const DIRECTORY: Self = Self {
+        uid: 0,
+        gid: 0,
+        mode: 0o755,
+    };
+}
+
+impl From<Vec<String>> for Found {
+    fn from(names: Vec<String>) -> Self {
+        Self::Directory(names, Access::DIRECTORY)
+    }
 }
 
 impl From<Vec<u8>> for Found {
     fn from(content: Vec<u8>) -> Self {
         Self::File {
             content,
-            is_executable: false,
+            access: Access {
+                mode: 0o644,
+                ..Access::DIRECTORY
+            },
         }
     }
 }
@@ -204,11 +233,8 @@ impl Search<'_> {
         }
         self.project.shipped.borrow_mut().visits += 1;
         let mut entries = match self.project.find(Path::new(path))? {
-            Found::Directory(entries) => entries,
-            Found::File {
-                content,
-                is_executable,
-            } => {
+            Found::Directory(entries, _) => entries,
+            Found::File { content, access } => {
                 let name = name(path, self.project);
                 let mut shipped = self.project.shipped.borrow_mut();
                 let is_new = !shipped.files.contains_key(path);
@@ -226,7 +252,11 @@ impl Search<'_> {
                 shipped.files.insert(path.to_owned(), file);
                 files.push(FileReference {
                     target: target.to_owned(),
-                    mode: if is_executable { 0o555 } else { 0o444 },
+                    mode: if access.mode & 0o100 != 0 {
+                        0o555
+                    } else {
+                        0o444
+                    },
                     ..FileReference::new(&name)
                 });
                 return Ok(false);

@@ -244,7 +244,7 @@ fn list(text: Option<&str>, separator: &str) -> Vec<PathBuf> {
 pub(crate) fn content(found: io::Result<Found>) -> io::Result<Vec<u8>> {
     match found? {
         Found::File { content, .. } => Ok(content),
-        Found::Directory(_) => Err(io::ErrorKind::IsADirectory.into()),
+        Found::Directory(..) => Err(io::ErrorKind::IsADirectory.into()),
     }
 }
 

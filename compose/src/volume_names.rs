@@ -270,7 +270,7 @@ fn key<'a>(name: &'a str, project: &Project<'_>) -> &'a str {
 fn is_volume(path: &str, project: &Project<'_>) -> bool {
     project.written.contains(path)
         && match project.find(Path::new(path)) {
-            Ok(found) => matches!(found, Found::Directory(_)),
+            Ok(found) => matches!(found, Found::Directory(..)),
             Err(error) => error.kind() == ErrorKind::NotFound,
         }
 }

@@ -70,7 +70,7 @@ fn translated(file: &Path) -> String {
         if path.is_dir() {
             let entries = std::fs::read_dir(path)?;
             let names = entries.map(|entry| Ok(entry?.file_name().into_string().unwrap()));
-            return Ok(Found::Directory(names.collect::<io::Result<_>>()?));
+            return Ok(Found::from(names.collect::<io::Result<Vec<String>>>()?));
         }
         Ok(std::fs::read(path)?.into())
     };

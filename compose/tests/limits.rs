@@ -24,8 +24,10 @@ fn translated(compose: &[u8], dotenv: &[u8]) -> Result<Stack, String> {
             (_, Ok(number)) => Ok(format!("include: [{0}.yaml, {0}.yaml]", number + 1)
                 .into_bytes()
                 .into()),
-            _ if name.starts_with("links") && name.len() > 70 => Ok(Found::Directory(Vec::new())),
-            _ if name.starts_with("links") => Ok(Found::Directory(vec!["a".into(), "b".into()])),
+            _ if name.starts_with("links") && name.len() > 70 => {
+                Ok(Found::from(Vec::<String>::new()))
+            }
+            _ if name.starts_with("links") => Ok(Found::from(vec!["a".to_owned(), "b".to_owned()])),
             _ => Err(io::ErrorKind::NotFound.into()),
         }
     });

@@ -19,9 +19,7 @@ fn translated(files: &[(&str, &str)], edit: impl FnOnce(&mut Source)) -> Result<
         let content = path.to_str().and_then(|path| files.get(path));
         match *content.ok_or(io::ErrorKind::NotFound)? {
             UNREADABLE => Err(io::ErrorKind::PermissionDenied.into()),
-            LINKS => Ok(Found::Directory(
-                ["b", ".#b", "a"].map(str::to_owned).into(),
-            )),
+            LINKS => Ok(Found::from(["b", ".#b", "a"].map(str::to_owned).to_vec())),
             content => Ok(content.as_bytes().to_vec().into()),
         }
     };

@@ -189,6 +189,7 @@ fn container(found: &mut Found, old: &ContainerSpec, new: &ContainerSpec) {
         mounts,
         secrets,
         configs,
+        local,
         health,
         check,
         // In the table of settings.
@@ -222,6 +223,10 @@ fn container(found: &mut Found, old: &ContainerSpec, new: &ContainerSpec) {
     found.list("mount", mounts, &new.mounts, values::mount);
     found.files("secret", secrets, &new.secrets);
     found.files("config", configs, &new.configs);
+    found.list("relative path", local, &new.local, |it| {
+        let (target, uid, gid, mode) = (&it.target, it.uid, it.gid, it.mode);
+        format!("target={target},uid={uid},gid={gid},mode={mode:04o}")
+    });
     // The timing of both checks is in the table of settings.
     let test = |HealthCheck { test, timing: _ }| test;
     let [old_test, new_test] =

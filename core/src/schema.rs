@@ -131,6 +131,7 @@ pub const FEATURES: &[Feature] = &[
             )
         },
     },
+    LOCAL_PATHS,
     RESTORES,
     FACTS,
     Feature {
@@ -163,6 +164,33 @@ const ORIGINS: Feature = Feature {
 pub fn drop_early_origins(state: &State, spec: &mut ServiceSpec) {
     if state.cluster().map_or(0, |cluster| cluster.schema) < ORIGINS.schema {
         spec.origins = Origins::default();
+    }
+}
+
+/// What relative paths add to mounts and configs. Most of it is left out instead of refused: see
+/// [`drop_early_local_paths`].
+const LOCAL_PATHS: Feature = Feature {
+    name: "sharing data between nested relative paths",
+    schema: 2,
+    is_used: |asked| matches!(asked, Asked::Service(spec) if has_local_paths(spec)),
+};
+
+fn has_local_paths(spec: &ServiceSpec) -> bool {
+    spec.task.containers.iter().any(|it| !it.local.is_empty())
+}
+
+/// Mounts relative paths as version 0.1.0 does while a node runs that version, unless the data would then be in another
+/// volume. `before` is the specification that `spec` replaces.
+pub fn drop_early_local_paths(state: &State, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
+    if check(state, &[LOCAL_PATHS], Asked::Service(spec)).is_ok()
+        || before.is_some_and(has_local_paths)
+    {
+        return;
+    }
+    for container in &mut spec.task.containers {
+        if !container.has_nested_volume() {
+            *container = container.without_local_paths();
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::check::Check;
 use super::engine::EngineOptions;
 use super::file::{self, FileReference};
 use super::image::ImageReference;
+use super::local_path::LocalPath;
 use super::log::LogDriver;
 use super::mount::Mount;
 use super::network::{Attachment, Network};
@@ -117,6 +118,9 @@ pub struct ContainerSpec {
         serialize_with = "file::configs"
     )]
     pub configs: Vec<FileReference>,
+    /// What the relative paths of a Compose file add to the mounts and configs, sorted by target.
+    #[serde(rename = "LocalPaths", skip_serializing_if = "Vec::is_empty")]
+    pub local: Vec<LocalPath>,
     /// Replaces the image's health check.
     #[serde(rename = "Healthcheck")]
     pub health: Option<HealthCheck>,

@@ -27,10 +27,15 @@ impl ContainerSpec {
         for files in [&mut self.secrets, &mut self.configs] {
             files.sort_by(|one, other| one.target.cmp(&other.target));
         }
+        self.local
+            .sort_by(|one, other| one.target.cmp(&other.target));
     }
 
     pub(super) fn validate_files(&self) -> Result<(), InvalidSpec> {
-        let mounts = self.mounts.iter().map(|mount| mount.target.as_str());
+        self.validate_local_paths()?;
+        // The config of a kept file is its first content.
+        let mounts = self.mounts.iter().filter(|it| !self.is_local_volume(it));
+        let mounts = mounts.map(|mount| mount.target.as_str());
         let mut used: BTreeSet<&str> = mounts.collect();
         for (kind, file) in self.files() {
             let FileReference { name, target, .. } = file;

@@ -23,6 +23,7 @@ mod id;
 mod image;
 mod invalid;
 mod lifecycle;
+mod local_path;
 mod location;
 mod log;
 mod mode;
@@ -85,6 +86,7 @@ pub use id::{
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
+pub use local_path::{LocalKind, LocalPath, path_below};
 pub use location::{InvalidLocation, Location};
 pub use log::{LogDriver, log_bytes};
 pub use mode::{InvalidMode, ModeKind, ServiceMode};

@@ -143,6 +143,7 @@ impl ContainerSpec {
             mounts,
             secrets,
             configs,
+            local,
             health,
             check: _,
             settings,
@@ -152,7 +153,7 @@ impl ContainerSpec {
         } = self;
         (image, entrypoint, args, env) == (&other.image, &other.entrypoint, &other.args, &other.env)
             && (labels, mounts, health) == (&other.labels, &other.mounts, &other.health)
-            && (secrets, configs) == (&other.secrets, &other.configs)
+            && (secrets, configs, local) == (&other.secrets, &other.configs, &other.local)
             && (platforms, registry_auth) == (&other.platforms, &other.registry_auth)
             && settings.in_effect() == other.settings.in_effect()
             && (*engine == other.engine || engine.in_effect() == other.engine.in_effect())

@@ -25,6 +25,11 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 8, 200]),
     (2, &[5, 7, 200]),
     (2, &[6, 200]),
+    // `local` of the containers in the same places.
+    (2, &[4, 5, 8, 1, 210]),
+    (2, &[4, 8, 8, 1, 210]),
+    (2, &[5, 7, 1, 210]),
+    (2, &[6, 1, 210]),
     // Volume.is_per_node. It has no feature: only the end of format 1 sets it, when no older manager runs.
     (2, &[500, 6]),
     // node_volumes, volumes.identity and tasks.volume_identities

@@ -1,8 +1,8 @@
 //! Converts the specification of a task and its container.
 
 use swarmlet_core::model::{
-    ContainerSpec, HealthCheck, HealthTest, LogDriver, Mount, MountKind, RegistryAuth,
-    ResourceRequirements, Resources, TaskSpec,
+    ContainerSpec, HealthCheck, HealthTest, LocalKind, LocalPath, LogDriver, Mount, MountKind,
+    RegistryAuth, ResourceRequirements, Resources, TaskSpec,
 };
 
 use super::Malformed;
@@ -14,6 +14,13 @@ mirrored!(MountKind {
     Bind,
     Volume,
     Tmpfs,
+});
+
+mirrored!(LocalKind {
+    Directory,
+    ReadOnly,
+    Writable,
+    Kept,
 });
 
 record!(TaskSpec {
@@ -39,8 +46,17 @@ record!(ContainerSpec {
     settings,
     platforms,
     engine,
+    local,
     secrets,
     configs
+});
+record!(LocalPath {
+    target,
+    kind,
+    uid,
+    gid,
+    mode,
+    earlier
 });
 record!(Mount {
     kind,
@@ -64,6 +80,7 @@ record!(LogDriver { name, options });
 nested!(
     TaskSpec,
     ContainerSpec,
+    LocalPath,
     Mount,
     HealthCheck,
     ResourceRequirements,

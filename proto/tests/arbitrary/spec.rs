@@ -36,11 +36,31 @@ pub(super) fn mount() -> impl Strategy<Value = Mount> {
     )
 }
 
+fn local_path() -> impl Strategy<Value = swarmlet_core::model::LocalPath> {
+    use swarmlet_core::model::{LocalKind as Kind, LocalPath};
+    let kind = one_of(&[Kind::Directory, Kind::ReadOnly, Kind::Writable, Kind::Kept]);
+    (text(), kind, any::<[u32; 3]>(), option::of(mount()))
+        .prop_map(|(target, kind, [uid, gid, mode], earlier)| LocalPath {
+            target,
+            kind,
+            uid,
+            gid,
+            mode,
+            earlier,
+        })
+        .boxed()
+}
+
 pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
     let list = || vec(text(), 0..3);
     let first = (text(), list(), list(), list(), labels());
     let second = (
-        (vec(mount(), 0..2), references(), references()),
+        (
+            vec(mount(), 0..2),
+            references(),
+            references(),
+            vec(local_path(), 0..2),
+        ),
         option::of(health()),
         option::of(text().prop_map(RegistryAuth)),
         option::of(check::check()),
@@ -52,7 +72,7 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
         .prop_map(|(first, second)| {
             let (image, entrypoint, args, env, labels) = first;
             let (files, health, registry_auth, check, settings, platforms, engine) = second;
-            let (mounts, secrets, configs) = files;
+            let (mounts, secrets, configs, local) = files;
             ContainerSpec {
                 image,
                 entrypoint,
@@ -62,6 +82,7 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
                 mounts,
                 secrets,
                 configs,
+                local,
                 health,
                 registry_auth,
                 check,

@@ -51,8 +51,8 @@ mod tests {
         let read = |path: &Path| -> io::Result<Found> {
             match path.to_str().unwrap() {
                 "/shop/compose.yaml" => Ok(text.as_bytes().to_vec().into()),
-                "/shop/data" => Ok(Found::Directory(
-                    file.iter().map(ToString::to_string).collect(),
+                "/shop/data" => Ok(Found::from(
+                    file.iter().map(ToString::to_string).collect::<Vec<_>>(),
                 )),
                 "/shop/data/app.db" => Ok(vec![1].into()),
                 _ => Err(io::ErrorKind::NotFound.into()),

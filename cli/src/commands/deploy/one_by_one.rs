@@ -29,6 +29,10 @@ pub(super) async fn deploy(
     );
     let state = progress::state_of(client).await?;
     for put in &mut changes.services {
+        // Such a manager would keep the mounts, and drop what gives them their contents.
+        for container in &mut put.spec.task.containers {
+            *container = container.without_local_paths();
+        }
         if let Some(service) = state.service_named(&put.spec.name) {
             continue_service(&state, service, &mut put.spec);
         }

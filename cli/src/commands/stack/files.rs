@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use swarmlet_compose::{Deployed, Found, Source, Stack};
+use swarmlet_compose::{Access, Deployed, Found, Source, Stack};
 
 use crate::args::ComposeFlags;
 
@@ -17,6 +17,11 @@ const MAX_FILE: u64 = 16 << 20;
 /// Reads what is at a path.
 pub(super) fn look(path: &Path) -> io::Result<Found> {
     let metadata = std::fs::metadata(path)?;
+    let access = Access {
+        uid: metadata.uid(),
+        gid: metadata.gid(),
+        mode: metadata.permissions().mode() & 0o7777,
+    };
     if metadata.is_dir() {
         if is_loop(path, &metadata) {
             return Err(io::Error::other("it leads back to a directory above it"));
@@ -28,7 +33,7 @@ pub(super) fn look(path: &Path) -> io::Result<Found> {
                 io::Error::other(format!("the name {} is not valid UTF-8", name.display()))
             })
         });
-        return Ok(Found::Directory(names.collect::<io::Result<_>>()?));
+        return Ok(Found::Directory(names.collect::<io::Result<_>>()?, access));
     }
     if !metadata.is_file() {
         return Err(io::Error::other("it is neither a file nor a directory"));
@@ -38,7 +43,7 @@ pub(super) fn look(path: &Path) -> io::Result<Found> {
     }
     Ok(Found::File {
         content: std::fs::read(path)?,
-        is_executable: metadata.permissions().mode() & 0o100 != 0,
+        access,
     })
 }
 
@@ -156,7 +161,7 @@ mod tests {
         std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
         let other = link("a/other", "a/b");
         let back = link("a/b/back", "a");
-        assert_eq!(look(&other).unwrap(), Found::Directory(vec!["back".into()]));
+        assert!(matches!(look(&other).unwrap(), Found::Directory(names, _) if names == ["back"]));
         for path in [back, other.join("back")] {
             let error = look(&path).unwrap_err().to_string();
             assert!(error.contains("leads back"), "{error}");
