@@ -69,7 +69,7 @@ const KEYS: [&str; 46] = [
 ];
 
 /// Keys that Compose knows and swarmlet refuses, with what to do instead.
-const REFUSED: [(&str, &str); 32] = [
+const REFUSED: [(&str, &str); 31] = [
     ("annotations", "remove the key, or use labels"),
     ("blkio_config", "remove the key"),
     ("cgroup", "remove the key"),
@@ -84,7 +84,6 @@ const REFUSED: [(&str, &str); 32] = [
     ("cpuset", "write cpus: NUMBER"),
     ("credential_spec", "remove the key"),
     ("device_cgroup_rules", "remove the key"),
-    ("domainname", "write the whole name into hostname"),
     ("external_links", "put both services into one network"),
     ("isolation", "remove the key"),
     ("label_file", "write the labels into labels"),

@@ -18,6 +18,7 @@
 
 mod containers;
 mod https;
+mod identity;
 mod successor;
 
 use std::net::{IpAddr, SocketAddr};
@@ -30,6 +31,7 @@ use crate::state::State;
 
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
 pub use https::{Https, Redirect, ServerCertificate};
+pub use identity::TaskIdentity;
 
 /// The weight of every endpoint for now: all tasks of a service are equal.
 const WEIGHT: u32 = 1;

@@ -377,9 +377,9 @@ impl Owner {
             if failing_since.is_none_or(|since| now.duration_since(since) >= PATIENCE) {
                 self.report(problem);
             }
-            let close = self
+            let change = self
                 .translator
-                .next_close()
+                .next_change()
                 .map_or(pause, |at| at.saturating_duration_since(Instant::now()));
             tokio::select! {
                 Ok(()) = given.changed() => {}
@@ -388,7 +388,7 @@ impl Owner {
                     // The daemon stops. The relays continue with what they have.
                     return;
                 },
-                () = sleep(pause.min(close)) => {}
+                () = sleep(pause.min(change)) => {}
             }
         }
     }

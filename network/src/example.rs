@@ -3,7 +3,7 @@
 use swarmlet_bpf::Range;
 use swarmlet_lb::table::Policy;
 
-use crate::table::{Network, Service, Table, Task, TaskState};
+use crate::table::{Identity, Network, Service, Table, Task, TaskState};
 
 /// Two networks on the nodes a, b and c, as `node` sees them. Network 208 has the service `db`
 /// with a task on a and b, and `web` with a task on a; network 209 has `other` with a task on a
@@ -26,6 +26,8 @@ pub(crate) fn table(node: &str) -> Table {
             address: Some([10, second, 0, last].into()),
             policy: Policy::default(),
             prefer_local: false,
+            stack: String::new(),
+            uses_starting: false,
             ports: vec![port],
             tasks: tasks
                 .iter()
@@ -35,6 +37,7 @@ pub(crate) fn table(node: &str) -> Table {
                     address: [10, second, 0, last].into(),
                     listening: vec![port],
                     state: TaskState::Ready,
+                    identity: None,
                 })
                 .collect(),
         };
@@ -53,4 +56,14 @@ pub(crate) fn table(node: &str) -> Table {
         networks: vec![network(208, vec![db, web]), network(209, vec![other])],
         ..Table::default()
     }
+}
+
+/// Gives a task an identity. In the state `Starting`, it awaits its health.
+pub(crate) fn identify(task: &mut Task, state: TaskState, slot: u32, host_names: &[&str]) {
+    task.state = state;
+    task.identity = Some(Identity {
+        slot,
+        host_names: host_names.iter().map(|&name| name.to_owned()).collect(),
+        awaits_health: state == TaskState::Starting,
+    });
 }

@@ -17,6 +17,8 @@ pub struct Index {
     addresses: HashMap<Ipv4Addr, Place>,
     /// Services by network and lower-case name or alias.
     names: HashMap<(usize, String), Vec<usize>>,
+    /// Positions of services and their tasks by network and lower-case host name.
+    hosts: HashMap<(usize, String), Vec<(usize, usize)>>,
     /// The networks of each task of this node.
     memberships: HashMap<String, Vec<usize>>,
     open: HashSet<Open>,
@@ -61,6 +63,7 @@ impl Index {
         for (number, network) in table.networks.iter().enumerate() {
             index.ranges.insert(network.range.base, number);
             index.add_addresses(network);
+            index.add_hosts(number, network);
             for (position, service) in network.services.iter().enumerate() {
                 for task in service.tasks.iter().filter(|task| task.node == table.node) {
                     let networks = index.memberships.entry(task.id.clone()).or_default();
@@ -94,6 +97,22 @@ impl Index {
         self.addresses
             .insert(network.bridge_address(), Place::Bridge);
         self.addresses.insert(network.resolver(), Place::Resolver);
+    }
+
+    fn add_hosts(&mut self, number: usize, network: &Network) {
+        for (position, service) in network.services.iter().enumerate() {
+            for (place, task) in service.tasks.iter().enumerate() {
+                for name in task.host_names() {
+                    let tasks = self
+                        .hosts
+                        .entry((number, name.to_ascii_lowercase()))
+                        .or_default();
+                    if tasks.last() != Some(&(position, place)) {
+                        tasks.push((position, place));
+                    }
+                }
+            }
+        }
     }
 
     /// The table itself.
@@ -135,6 +154,24 @@ impl Index {
             let services = &self.table.networks.get(number)?.services;
             let positions = self.names.get(&(number, name.to_ascii_lowercase()))?;
             Some(positions.iter().filter_map(|&one| services.get(one)))
+        });
+        found.into_iter().flatten()
+    }
+
+    /// The tasks with this host name in the network, without regard to case.
+    pub(crate) fn hosts(
+        &self,
+        network: &Network,
+        name: &str,
+    ) -> impl Iterator<Item = (&Service, &Task)> {
+        let number = self.ranges.get(&network.range.base).copied();
+        let found = number.and_then(|number| {
+            let services = &self.table.networks.get(number)?.services;
+            let positions = self.hosts.get(&(number, name.to_ascii_lowercase()))?;
+            Some(positions.iter().filter_map(|&(service, task)| {
+                let service = services.get(service)?;
+                Some((service, service.tasks.get(task)?))
+            }))
         });
         found.into_iter().flatten()
     }

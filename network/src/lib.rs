@@ -41,7 +41,8 @@
 //!    names of the container's own networks, and forwards other names to the host's resolvers, except for containers
 //!    that are only in internal networks.
 //! 2. A service's name resolves to its *service address*. `tasks.NAME`, and the name of a service with
-//!    `--endpoint-mode dnsrr`, resolve to the *task addresses*.
+//!    `--endpoint-mode dnsrr`, resolve to the *task addresses*. So do host names, and the name of the asker's own
+//!    service. `names` has the rules.
 //! 3. On each host, policy rules for swarmlet's bridges select routing table 777. It makes every address of the range
 //!    local, except those of the host's own containers.
 //! 4. A BPF program (`sk_lookup`) hands each connection for such an address to one socket of the relay, regardless of
@@ -98,6 +99,7 @@
 //! | upgrade of the relay | none: both processes accept from the same sockets, and the old one finishes its connections |
 //! | relay crashes | its connections are reset. New ones wait in the queue until the daemon has started another relay. |
 //! | update of a service's only task | it drains, except for idle connections (`outbound/activity.rs`). Its ports stay open, and new connections wait for the successor like clients of published ports. |
+//! | no task of a service is healthy yet | its address leads to the starting tasks. After a healthy task, it does so only for starting clients (`outbound/peers.rs`), and for all after 30 s. |
 //! | engine restarts | containers keep their addresses. With live-restore, their connections continue. |
 //! | `docker system prune` | the agent creates the network again before it starts a task |
 //! | `iptables -F` | connections through the relay continue. Those to task addresses on the same host stall until the daemon has restored a rule for each bridge, within 10 s. |

@@ -1,20 +1,36 @@
 //! Decides what a name means to a container. Pure.
+//!
+//! The first match counts: the names of services, then the host names of tasks, first in the asker's stack and then in
+//! all. Within each step, the network of the question comes first. A host name that is also a service's name thus means
+//! the service's address, which stays when the task is replaced.
+//!
+//! | name | addresses |
+//! |---|---|
+//! | a service | its address |
+//! | the asker's own service | its tasks, as under Compose; the asker is first until it is ready and listens |
+//! | `SERVICE.NETWORK` | the service's address, also for its own tasks |
+//! | `tasks.SERVICE` | the ready tasks, then those that await their health |
+//! | a service without an address, a host name | the ready tasks; for peers, then those that await their health |
+//!
+//! A peer is a task of the same service, or one that awaits its health. If a row has no task, it means the tasks that are
+//! closest to serving. A task without an [`Identity`](crate::table::Identity) has no host names, awaits nothing, and
+//! has no preference for its stack or for itself.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::Name;
 
 use crate::index::{Holder, Index};
-use crate::table::{Network, Service, TaskState};
+use crate::table::{Network, Service, Task, TaskState};
 
 /// The prefix that asks for a service's tasks instead of the service's address.
-const TASKS: &str = "tasks";
+const TASKS: &str = "tasks.";
 
 /// What a name means.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Meaning {
-    /// A service, or its tasks. There may be none at the moment.
-    Addresses(Vec<Ipv4Addr>),
+    /// A service, or tasks. There may be none at the moment.
+    Addresses(Groups),
     /// The name belongs to an address, which has this name.
     Reverse(String),
     /// The name does not exist.
@@ -23,59 +39,215 @@ pub(crate) enum Meaning {
     Elsewhere,
 }
 
+/// Groups of equally good addresses, the best group first.
+pub(crate) type Groups = Vec<Vec<Ipv4Addr>>;
+
+/// The task of this node that asks.
+struct Asker<'a> {
+    index: &'a Index,
+    service: &'a Service,
+    task: &'a Task,
+    networks: Vec<&'a Network>,
+}
+
+/// A name as it is looked for in one network.
+struct Reading<'a> {
+    network: &'a Network,
+    name: &'a str,
+    /// Whether the question has named the network.
+    is_qualified: bool,
+}
+
 /// Looks up a name for the task of this node that has the address `asker`.
 pub(crate) fn look_up(index: &Index, asker: Ipv4Addr, name: &Name) -> Meaning {
-    let networks = index.networks_of(asker);
+    let Some((_, Holder::Task(service, task))) = index.holder(asker) else {
+        return Meaning::Unknown;
+    };
+    let asker = Asker {
+        index,
+        service,
+        task,
+        networks: index.networks_of(asker),
+    };
     if let Some(address) = reversed(name)
         && let Some(network) = index.network(address)
     {
-        let is_member = networks.iter().any(|own| own.range == network.range);
-        let name = is_member.then(|| name_of(index, address)).flatten();
+        let is_member = asker.networks.iter().any(|own| own.range == network.range);
+        let name = is_member.then(|| asker.name_of(address)).flatten();
         return name.map_or(Meaning::Unknown, Meaning::Reverse);
     }
     let name = name.to_ascii().to_ascii_lowercase();
-    if let Some(addresses) = find(index, &networks, name.trim_end_matches('.')) {
-        return Meaning::Addresses(addresses);
+    if let Some(groups) = asker.find(name.trim_end_matches('.')) {
+        return Meaning::Addresses(groups);
     }
-    match networks.iter().all(|network| network.is_internal) {
+    match asker.networks.iter().all(|network| network.is_internal) {
         true => Meaning::Unknown,
         false => Meaning::Elsewhere,
     }
 }
 
-/// The addresses of a service, in the first network that has one with this name.
-fn find(index: &Index, networks: &[&Network], name: &str) -> Option<Vec<Ipv4Addr>> {
-    let of_tasks = name
-        .strip_prefix(TASKS)
-        .and_then(|rest| rest.strip_prefix('.'));
-    let name = of_tasks.unwrap_or(name);
-    let simple = networks.iter().map(|network| (*network, name));
-    let qualified = name.rsplit_once('.').and_then(|(service, network)| {
-        let mut all = networks.iter();
-        let named = all.find(|one| one.name.eq_ignore_ascii_case(network))?;
-        Some((*named, service))
-    });
-    simple.chain(qualified).find_map(|(network, name)| {
-        let mut services = index.named(network, name).peekable();
-        services.peek()?;
-        let addresses = services.flat_map(|service| match service.address {
-            Some(address) if of_tasks.is_none() => vec![address],
-            _ => tasks(service),
+impl Asker<'_> {
+    fn find(&self, name: &str) -> Option<Groups> {
+        let within = |stack: Option<&str>| {
+            let found = self.find_services(name, stack);
+            found.or_else(|| self.find_hosts(name, stack))
+        };
+        let stack = self.service.stack.as_str();
+        let prefers_stack = self.task.identity.is_some() && !stack.is_empty();
+        let own = prefers_stack.then(|| within(Some(stack))).flatten();
+        own.or_else(|| within(None))
+    }
+
+    fn readings<'a>(&'a self, name: &'a str) -> Vec<Reading<'a>> {
+        let simple = self.networks.iter().map(|&network| Reading {
+            network,
+            name,
+            is_qualified: false,
         });
-        Some(addresses.collect())
-    })
+        let qualified = name.rsplit_once('.').and_then(|(name, network)| {
+            let mut all = self.networks.iter().copied();
+            Some(Reading {
+                network: all.find(|one| one.name.eq_ignore_ascii_case(network))?,
+                name,
+                is_qualified: true,
+            })
+        });
+        simple.chain(qualified).collect()
+    }
+
+    fn find_services(&self, name: &str, stack: Option<&str>) -> Option<Groups> {
+        let of_tasks = name.strip_prefix(TASKS);
+        let readings = self.readings(of_tasks.unwrap_or(name));
+        readings.iter().find_map(|reading| {
+            let named = self.index.named(reading.network, reading.name);
+            let services: Vec<_> = named.filter(|service| is_in(service, stack)).collect();
+            if services.is_empty() {
+                return None;
+            }
+            let is_plain = of_tasks.is_none() && !reading.is_qualified;
+            if is_plain && let Some(own) = self.own_service(&services) {
+                return Some(own);
+            }
+            let (mut best, mut starting) = (Vec::new(), Vec::new());
+            for service in services {
+                if let Some(address) = service.address.filter(|_| of_tasks.is_none()) {
+                    best.push(address);
+                    continue;
+                }
+                let tasks: Vec<_> = service.tasks.iter().collect();
+                let (first, second) = running(&tasks);
+                best.extend(first);
+                if of_tasks.is_some() || self.is_peer_of(service) {
+                    starting.extend(second);
+                }
+            }
+            Some(vec![best, starting])
+        })
+    }
+
+    fn find_hosts(&self, name: &str, stack: Option<&str>) -> Option<Groups> {
+        self.readings(name).iter().find_map(|reading| {
+            let hosts = self.index.hosts(reading.network, reading.name);
+            let hosts = hosts.filter(|(service, _)| is_in(service, stack));
+            let (services, tasks): (Vec<&Service>, Vec<&Task>) = hosts.unzip();
+            if tasks.is_empty() {
+                return None;
+            }
+            let (best, starting) = running(&tasks);
+            // Many programs give up, or remember the failure, if a peer's name is unknown at their start.
+            if best.is_empty() {
+                return Some(vec![addresses(&tasks, |_| true)]);
+            }
+            match services.iter().any(|service| self.is_peer_of(service)) {
+                true => Some(vec![best, starting]),
+                false => Some(vec![best]),
+            }
+        })
+    }
+
+    /// The tasks of the services, if the asker is one of them. A program cannot bind a service's address, and a check
+    /// through it would test another task.
+    fn own_service(&self, services: &[&Service]) -> Option<Groups> {
+        let slot = self.task.identity.as_ref()?.slot;
+        let tasks = || services.iter().flat_map(|service| &service.tasks);
+        let own = tasks().find(|task| task.id == self.task.id)?;
+        // Under Compose, a container never meets its predecessor or its successor.
+        let has_own_slot = |service: &Service, task: &Task| {
+            let identity = task.identity.as_ref();
+            service.name == self.service.name
+                && identity.is_none_or(|identity| identity.slot == slot)
+        };
+        let mut others = Vec::new();
+        for &service in services {
+            others.extend(
+                service
+                    .tasks
+                    .iter()
+                    .filter(|task| !has_own_slot(service, task)),
+            );
+        }
+        let mut ready = addresses(&others, |task| task.state == TaskState::Ready);
+        let starting = addresses(&others, Task::awaits_health);
+        // A task without a check is ready before its program binds.
+        if own.state != TaskState::Ready || own.listening.is_empty() {
+            return Some(vec![vec![own.address], ready, starting]);
+        }
+        ready.push(own.address);
+        Some(vec![ready, starting])
+    }
+
+    fn is_peer_of(&self, service: &Service) -> bool {
+        service.name == self.service.name || self.task.awaits_health()
+    }
+
+    /// A name that resolves to the address again.
+    fn name_of(&self, address: Ipv4Addr) -> Option<String> {
+        let (network, holder) = self.index.holder(address)?;
+        let leads_back = |name: &&String| {
+            let groups = self.find(&name.to_ascii_lowercase());
+            groups.is_some_and(|groups| groups.iter().any(|group| group.contains(&address)))
+        };
+        match holder {
+            Holder::Service(service) => Some(format!("{}.{}", service.name, network.name)),
+            Holder::Task(service, task) => {
+                // In a second common network, only the name with the network leads to this address.
+                let forms = |name: &String| [name.clone(), format!("{name}.{}", network.name)];
+                let names: Vec<String> = task.host_names().iter().flat_map(forms).collect();
+                let own = names.iter().find(leads_back).cloned();
+                own.or_else(|| Some(format!("{TASKS}{}.{}", service.name, network.name)))
+            }
+            Holder::Resolver | Holder::Bridge => None,
+        }
+    }
 }
 
-/// The addresses of the ready tasks. If there are none, those that are starting: the members of a
-/// database may become ready only after they have found each other.
-fn tasks(service: &Service) -> Vec<Ipv4Addr> {
-    let in_state = |state| {
-        let tasks = service.tasks.iter().filter(move |task| task.state == state);
-        tasks.map(|task| task.address).collect::<Vec<_>>()
-    };
-    let states = [TaskState::Ready, TaskState::Starting, TaskState::Draining];
-    let mut found = states.into_iter().map(in_state);
-    found.find(|tasks| !tasks.is_empty()).unwrap_or_default()
+/// Whether the service is in the stack; `None` stands for all.
+fn is_in(service: &Service, stack: Option<&str>) -> bool {
+    stack.is_none_or(|stack| service.stack == stack)
+}
+
+/// The addresses of the tasks that are closest to serving, and of the others that await their health.
+fn running(tasks: &[&Task]) -> (Vec<Ipv4Addr>, Vec<Ipv4Addr>) {
+    let in_state = |state: TaskState| addresses(tasks, |task| task.state == state);
+    let (ready, starting) = (
+        in_state(TaskState::Ready),
+        addresses(tasks, Task::awaits_health),
+    );
+    if !ready.is_empty() {
+        return (ready, starting);
+    }
+    let fallbacks = [
+        starting,
+        in_state(TaskState::Starting),
+        in_state(TaskState::Draining),
+    ];
+    let best = fallbacks.into_iter().find(|found| !found.is_empty());
+    (best.unwrap_or_default(), Vec::new())
+}
+
+fn addresses(tasks: &[&Task], is_wanted: impl Fn(&Task) -> bool) -> Vec<Ipv4Addr> {
+    let wanted = tasks.iter().filter(|task| is_wanted(task));
+    wanted.map(|task| task.address).collect()
 }
 
 /// The address that a name below `in-addr.arpa` stands for.
@@ -87,144 +259,5 @@ fn reversed(name: &Name) -> Option<Ipv4Addr> {
     }
 }
 
-/// A name that resolves to the address again.
-fn name_of(index: &Index, address: Ipv4Addr) -> Option<String> {
-    let (network, holder) = index.holder(address)?;
-    match holder {
-        Holder::Service(service) => Some(format!("{}.{}", service.name, network.name)),
-        Holder::Task(service, _) => Some(format!("{TASKS}.{}.{}", service.name, network.name)),
-        Holder::Resolver | Holder::Bridge => None,
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::example;
-    use crate::table::{Table, Task};
-
-    /// `web1` is in both networks, and asks from the first.
-    fn table() -> Table {
-        let mut table = example::table("a");
-        let web = Task {
-            address: [10, 209, 0, 40].into(),
-            ..table.networks[0].services[1].tasks[0].clone()
-        };
-        table.networks[1].services[0].tasks[0] = web;
-        table
-    }
-
-    const WEB: [u8; 4] = [10, 208, 0, 20];
-    const DB: [u8; 4] = [10, 208, 0, 31];
-
-    #[track_caller]
-    fn check(table: &Table, asker: [u8; 4], name: &str, expected: &str) {
-        let index = Index::new(table.clone());
-        let name = Name::from_str_relaxed(name).unwrap();
-        let found = match look_up(&index, asker.into(), &name) {
-            Meaning::Addresses(found) => {
-                let found: Vec<_> = found.iter().map(ToString::to_string).collect();
-                found.join(" ")
-            }
-            Meaning::Reverse(name) => name,
-            Meaning::Unknown => "unknown".to_owned(),
-            Meaning::Elsewhere => "elsewhere".to_owned(),
-        };
-        assert_eq!(found, expected, "{name}");
-    }
-
-    #[test]
-    fn names_of_services() {
-        for (name, expected) in [
-            ("db.", "10.208.0.10"),
-            ("DB.", "10.208.0.10"),
-            ("db-alias.", "10.208.0.10"),
-            ("db.net208.", "10.208.0.10"),
-            ("Db-Alias.NET208.", "10.208.0.10"),
-            ("tasks.db.", "10.208.0.31 10.208.0.32"),
-            ("tasks.db.net208.", "10.208.0.31 10.208.0.32"),
-            ("other.", "10.209.0.10"),
-            ("other.net208.", "elsewhere"),
-            ("example.com.", "elsewhere"),
-            ("tasks.", "elsewhere"),
-            (".", "elsewhere"),
-        ] {
-            check(&table(), WEB, name, expected);
-        }
-        check(&table(), DB, "other.", "elsewhere");
-        check(&table(), DB, "other.net209.", "elsewhere");
-        // An address that no task of this node has.
-        check(&table(), [10, 208, 0, 32], "db.", "unknown");
-    }
-
-    #[test]
-    fn the_network_of_the_question_comes_first() {
-        let mut table = table();
-        table.networks[1].services[0].name = "db".to_owned();
-        check(&table, WEB, "db.", "10.208.0.10");
-        check(&table, [10, 209, 0, 40], "db.", "10.209.0.10");
-        check(&table, WEB, "db.net209.", "10.209.0.10");
-    }
-
-    #[test]
-    fn services_without_a_name_are_not_found() {
-        let mut table = table();
-        table.networks[0].services[1].name = String::new();
-        check(&table, WEB, ".", "elsewhere");
-        check(&table, WEB, "tasks.", "elsewhere");
-        check(&table, WEB, "net208.", "elsewhere");
-        check(&table, WEB, "db.", "10.208.0.10");
-    }
-
-    #[test]
-    fn an_alias_can_be_shared() {
-        let mut table = table();
-        let web = &mut table.networks[0].services[1];
-        web.aliases = vec!["db".to_owned(), "cache.example".to_owned()];
-        check(&table, WEB, "db.", "10.208.0.10 10.208.0.11");
-        check(&table, WEB, "cache.example.", "10.208.0.11");
-    }
-
-    #[test]
-    fn without_a_service_address_the_name_means_the_tasks() {
-        let mut table = table();
-        table.networks[0].services[0].address = None;
-        check(&table, WEB, "db.", "10.208.0.31 10.208.0.32");
-        let mut with_states = |first, second, expected| {
-            let tasks = &mut table.networks[0].services[0].tasks;
-            (tasks[0].state, tasks[1].state) = (first, second);
-            check(&table, WEB, "db.", expected);
-            check(&table, WEB, "tasks.db.", expected);
-        };
-        use TaskState::{Draining, Placed, Ready, Starting};
-        with_states(Starting, Ready, "10.208.0.32");
-        with_states(Starting, Starting, "10.208.0.31 10.208.0.32");
-        with_states(Draining, Placed, "10.208.0.31");
-        with_states(Placed, Placed, "");
-    }
-
-    #[test]
-    fn names_of_addresses() {
-        for (address, expected) in [
-            ("10.0.208.10", "db.net208"),
-            ("32.0.208.10", "tasks.db.net208"),
-            ("1.0.208.10", "unknown"),
-            ("99.0.208.10", "unknown"),
-            ("10.0.209.10", "other.net209"),
-            ("1.2.0.192", "elsewhere"),
-            ("208.10", "elsewhere"),
-        ] {
-            check(&table(), WEB, &format!("{address}.in-addr.arpa."), expected);
-        }
-        check(&table(), DB, "10.0.209.10.in-addr.arpa.", "unknown");
-    }
-
-    #[test]
-    fn only_internal_networks_keep_containers_from_other_names() {
-        let mut table = table();
-        table.networks[0].is_internal = true;
-        check(&table, DB, "example.com.", "unknown");
-        check(&table, DB, "db.", "10.208.0.10");
-        check(&table, WEB, "example.com.", "elsewhere");
-    }
-}
+mod tests;

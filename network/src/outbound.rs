@@ -1,6 +1,7 @@
 //! Brings connections of this host's containers to their tasks.
 
 mod activity;
+mod peers;
 mod published;
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -115,6 +116,11 @@ impl Outbound {
     }
 
     async fn serve_service(self: &Arc<Self>, client: TcpStream, source: &End, to: SocketAddrV4) {
+        match self.connect_peer(source, to).await {
+            Some(Path::Local(server)) => return carry_local(client, server, |_, _| {}).await,
+            Some(Path::Remote(link)) => return carry_remote(client, link, |_, _| {}).await,
+            None => {}
+        }
         let Some((path, lease)) = self.connect_service(&client, source, to).await else {
             return socket::reset(client);
         };
@@ -134,6 +140,14 @@ impl Outbound {
             () = carried => {}
             never = activity.watch() => match never {},
         }
+    }
+
+    /// Connects a starting client to a starting task, if it would otherwise wait for that task's health.
+    async fn connect_peer(&self, source: &End, to: SocketAddrV4) -> Option<Path> {
+        let index = self.tables.current();
+        let task = peers::starting(&index, source.address, to)?;
+        let path = self.connect_task(source, task, End::new(task, to.port()));
+        path.await.ok()
     }
 
     /// Tries the service's tasks until one accepts the connection. If none does although the port is
@@ -169,13 +183,7 @@ impl Outbound {
     async fn connect(&self, source: &End, lease: &Lease, port: u16) -> Result<Path, Failure> {
         let index = self.tables.current();
         let (task, end) = find(&index, lease.id(), lease.address(), port)?;
-        let connected = if task.node == index.table().node {
-            let server = socket::connect(None, end.address.into()).await;
-            server.map(Path::Local)
-        } else {
-            let link = self.connect_remote(source, &task.node, end).await;
-            link.map(Path::Remote)
-        };
+        let connected = self.connect_task(source, task, end).await;
         // Without a list of ports, a refusal says nothing about the task's other ports.
         let is_about_task = lease.address().port() != ALL_PORTS;
         connected.map_err(|failure| {
@@ -185,6 +193,17 @@ impl Outbound {
                 Failure::Local
             }
         })
+    }
+
+    async fn connect_task(&self, source: &End, task: &Task, end: End) -> Result<Path, Failure> {
+        let is_local = task.node == self.tables.current().table().node;
+        if is_local {
+            let server = socket::connect(None, end.address.into()).await;
+            server.map(Path::Local)
+        } else {
+            let link = self.connect_remote(source, &task.node, end).await;
+            link.map(Path::Remote)
+        }
     }
 
     async fn connect_remote(&self, source: &End, node: &str, to: End) -> Result<Link, Failure> {

@@ -487,9 +487,9 @@ fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {
     listening
         .filter_map(|task| {
             let state = match task.state {
-                TaskState::Placed | TaskState::Starting => return None,
-                TaskState::Ready => EndpointState::Ready,
+                _ if service.sends_to(task) => EndpointState::Ready,
                 TaskState::Draining => EndpointState::Draining,
+                _ => return None,
             };
             Some(Endpoint {
                 id: task.id.clone(),

@@ -146,11 +146,14 @@ fn reply(index: &Index, asker: Ipv4Addr, query: &Message) -> Option<Reply> {
             return Some(Reply::Elsewhere(answer));
         }
         Meaning::Unknown => answer.metadata.response_code = ResponseCode::NXDomain,
-        Meaning::Addresses(mut addresses) => {
-            // Clients choose random identifiers, so each task comes first equally often.
-            let turn = usize::from(query.metadata.id) % addresses.len().max(1);
-            addresses.rotate_left(turn);
-            let data = addresses.into_iter().map(|address| RData::A(A(address)));
+        Meaning::Addresses(groups) => {
+            // Clients choose random identifiers, so each task of a group comes first equally often.
+            let addresses = groups.into_iter().flat_map(|mut group| {
+                let turn = usize::from(query.metadata.id) % group.len().max(1);
+                group.rotate_left(turn);
+                group
+            });
+            let data = addresses.map(|address| RData::A(A(address)));
             answer.answers = records(question, RecordType::A, data);
         }
         Meaning::Reverse(name) => {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::index::{Holder, Index};
 use crate::judge::End;
-use crate::table::{Service, Task, TaskState};
+use crate::table::{Service, Task};
 
 /// A session ends when the client has sent nothing for one to two periods. Answers do not extend it: a
 /// task may also send unrelated datagrams to the same client, which then must have their true source.
@@ -162,7 +162,7 @@ impl Period {
 
 fn is_ready(index: &Index, end: &End) -> bool {
     match index.holder(*end.address.ip()) {
-        Some((_, Holder::Task(_, task))) => task.id == end.task && task.state == TaskState::Ready,
+        Some((_, Holder::Task(service, task))) => task.id == end.task && service.sends_to(task),
         _ => false,
     }
 }
@@ -170,9 +170,7 @@ fn is_ready(index: &Index, end: &End) -> bool {
 /// The ready tasks take turns; if the service prefers them, only those of this node.
 fn choose<'a>(service: &'a Service, node: &str, turn: usize) -> Option<&'a Task> {
     let tasks = service.tasks.iter();
-    let ready: Vec<_> = tasks
-        .filter(|task| task.state == TaskState::Ready)
-        .collect();
+    let ready: Vec<_> = tasks.filter(|task| service.sends_to(task)).collect();
     let local = ready.iter().copied().filter(|task| task.node == node);
     let local: Vec<_> = local.filter(|_| service.prefer_local).collect();
     let candidates = if local.is_empty() { ready } else { local };
@@ -184,6 +182,7 @@ fn choose<'a>(service: &'a Service, node: &str, turn: usize) -> Option<&'a Task>
 mod tests {
     use super::*;
     use crate::example;
+    use crate::table::TaskState;
 
     const CLIENT: &str = "10.208.0.20:999";
     const OTHER: &str = "10.208.0.31:999";

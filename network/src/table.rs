@@ -86,6 +86,9 @@ pub struct Network {
 pub struct Service {
     /// The service's name.
     pub name: String,
+    /// The name of its stack; empty if it has none.
+    #[serde(default)]
+    pub stack: String,
     /// More names, which are valid in this network only.
     #[serde(default)]
     pub aliases: Vec<String>,
@@ -100,6 +103,9 @@ pub struct Service {
     /// TCP ports that are open on the service's address; [`ALL_PORTS`] stands for all. Includes
     /// ports that are kept open while no task listens, because a successor is about to.
     pub ports: Vec<u16>,
+    /// Whether tasks that await their health get the connections to the service's address, because none is ready.
+    #[serde(default)]
+    pub uses_starting: bool,
     /// The service's tasks that have an address in this network.
     pub tasks: Vec<Task>,
 }
@@ -117,6 +123,20 @@ pub struct Task {
     pub listening: Vec<u16>,
     /// How far the task has come.
     pub state: TaskState,
+    /// `None` if names must resolve to the task, and for it, as in version 0.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
+}
+
+/// How the other containers of its networks know a task.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// A task has the slot of the task that it replaces.
+    pub slot: u32,
+    /// The names that resolve to it. The first is the best answer to a question for its address.
+    pub host_names: Vec<String>,
+    /// Whether it has started and waits for its first passed check, on a node that is ready.
+    pub awaits_health: bool,
 }
 
 /// How far a task has come, as far as its network needs to know.
@@ -183,7 +203,29 @@ impl Network {
     }
 }
 
+impl Service {
+    /// Whether one of its tasks gets new connections through the service's address.
+    #[must_use]
+    pub fn sends_to(&self, task: &Task) -> bool {
+        task.state == TaskState::Ready || (self.uses_starting && task.awaits_health())
+    }
+}
+
 impl Task {
+    /// Whether it may need its peers to become healthy. Not so if it was healthy before, or if its node is silent.
+    #[must_use]
+    pub fn awaits_health(&self) -> bool {
+        let identity = self.identity.as_ref();
+        self.state == TaskState::Starting && identity.is_some_and(|identity| identity.awaits_health)
+    }
+
+    /// The names that resolve to it.
+    #[must_use]
+    pub fn host_names(&self) -> &[String] {
+        let identity = self.identity.as_ref();
+        identity.map_or(&[], |identity| &identity.host_names)
+    }
+
     /// Whether the container accepts connections to the port.
     #[must_use]
     pub fn listens_on(&self, port: u16) -> bool {

@@ -123,6 +123,8 @@ fn table() -> Table {
         address: Some([10, 208, third, last].into()),
         policy: Default::default(),
         prefer_local: false,
+        stack: String::new(),
+        uses_starting: false,
         ports: vec![PORT],
         tasks: tasks
             .iter()
@@ -132,6 +134,7 @@ fn table() -> Table {
                 address: [10, 208, third, last].into(),
                 listening: vec![PORT],
                 state: TaskState::Ready,
+                identity: None,
             })
             .collect(),
     };

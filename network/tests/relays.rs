@@ -195,6 +195,7 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         address: ip(subnet, last),
         listening,
         state: TaskState::Ready,
+        identity: None,
     };
     let service = |name: &str, last, tasks: Vec<Task>| Service {
         name: name.to_owned(),
@@ -202,6 +203,8 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         address: Some(ip(subnet, last)),
         policy: Default::default(),
         prefer_local: false,
+        stack: String::new(),
+        uses_starting: false,
         ports: vec![port],
         tasks,
     };

@@ -61,16 +61,7 @@ pub(super) fn expand_mount(
 }
 
 pub(crate) fn value(placeholder: Placeholder, scope: &Scope, task: &Task) -> String {
-    match placeholder {
-        Placeholder::ServiceId => task.service.to_string(),
-        Placeholder::ServiceName => task.service_name.clone(),
-        Placeholder::NodeId => scope.node.to_string(),
-        Placeholder::NodeHostname => scope.hostname.clone(),
-        Placeholder::TaskId => task.id.to_string(),
-        Placeholder::TaskName => task.container_name(),
-        // A global service has no slots. Like Docker, this uses the node's identifier instead.
-        Placeholder::TaskSlot => task.place(),
-    }
+    placeholder.value(task, &scope.node, &scope.hostname)
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use super::identity::{self, TaskIdentity};
 use super::{serving_nodes, successor, task_node};
 use crate::model::{
-    Cidr, LbPolicy, Network, NetworkId, NodeId, NodeState, Service, ServiceId, Task, TaskId,
-    TaskState,
+    Cidr, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service, ServiceId,
+    Task, TaskId, TaskState,
 };
 use crate::removal;
 use crate::state::State;
@@ -41,6 +42,8 @@ pub struct NetworkService {
     pub id: ServiceId,
     /// Its name.
     pub name: String,
+    /// The name of its stack; empty if it has none.
+    pub stack: String,
     /// Further names in this network.
     pub aliases: Vec<String>,
     /// The address behind which connections are balanced. `None` if the name resolves to the tasks.
@@ -69,6 +72,8 @@ pub struct NetworkTask {
     pub listening: Vec<u16>,
     /// Whether it gets connections through the service's address.
     pub state: NetworkTaskState,
+    /// How its peers know it. `None` for a task with the [defaults](crate::defaults) of version 0.1.0.
+    pub identity: Option<TaskIdentity>,
 }
 
 /// Whether a task gets connections through the address of its service.
@@ -116,7 +121,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
     let tasks: Vec<NetworkTask> = state
         .tasks_of(&service.id)
         .filter(|task| task.is_live())
-        .filter_map(|task| member(network, task, progress(state, task, serving)))
+        .filter_map(|task| member(state, network, service, task, serving))
         .collect();
     let mut attachments = service.spec.task.attachments();
     let attachment = attachments
@@ -131,6 +136,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
     Some(NetworkService {
         id: service.id.clone(),
         name: service.spec.name.clone(),
+        stack: stack_of(service).to_owned(),
         aliases: attachment.map_or_else(Vec::new, |(_, aliases)| aliases.to_vec()),
         address: address.map(|own| own.address),
         policy: service.spec.lb.policy(),
@@ -140,7 +146,18 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
     })
 }
 
-fn member(network: &Network, task: &Task, state: NetworkTaskState) -> Option<NetworkTask> {
+fn stack_of(service: &Service) -> &str {
+    let label = service.spec.labels.get(NAMESPACE_LABEL);
+    label.map_or("", String::as_str)
+}
+
+fn member(
+    state: &State,
+    network: &Network,
+    service: &Service,
+    task: &Task,
+    serving: &[NodeState],
+) -> Option<NetworkTask> {
     let place = task.networks.iter().find(|one| one.id == network.id)?;
     let container = task.status.container.as_ref();
     Some(NetworkTask {
@@ -148,7 +165,8 @@ fn member(network: &Network, task: &Task, state: NetworkTaskState) -> Option<Net
         node: task.node.clone()?,
         address: place.address,
         listening: container.map_or_else(Vec::new, |container| container.listening.clone()),
-        state,
+        state: progress(state, task, serving),
+        identity: identity::of(state, stack_of(service), task),
     })
 }
 

@@ -5,6 +5,9 @@
 
 use std::borrow::Cow;
 
+use super::id::NodeId;
+use super::task::Task;
+
 /// A value that the agent inserts for each task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Placeholder {
@@ -31,6 +34,21 @@ impl Placeholder {
         match self {
             Self::NodeId | Self::NodeHostname | Self::TaskId | Self::TaskName => true,
             Self::ServiceId | Self::ServiceName | Self::TaskSlot => false,
+        }
+    }
+
+    /// Its value for a task on the node with this identifier and host name.
+    #[must_use]
+    pub fn value(self, task: &Task, node: &NodeId, hostname: &str) -> String {
+        match self {
+            Self::ServiceId => task.service.to_string(),
+            Self::ServiceName => task.service_name.clone(),
+            Self::NodeId => node.to_string(),
+            Self::NodeHostname => hostname.to_owned(),
+            Self::TaskId => task.id.to_string(),
+            Self::TaskName => task.container_name(),
+            // A global service has no slots. Like Docker, this uses the node's identifier instead.
+            Self::TaskSlot => task.place(),
         }
     }
 

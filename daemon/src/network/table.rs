@@ -13,11 +13,15 @@ use swarmlet_core::model::{Cidr, LbPolicy, NetworkId, ServiceId, TaskNetwork};
 use swarmlet_lb::Timeouts;
 use swarmlet_lb::table::Policy;
 use swarmlet_network::kernel::{Bridge, Wanted};
-use swarmlet_network::table::{Network, Peer, Range, Service, Table, Task, TaskState};
+use swarmlet_network::table::{Identity, Network, Peer, Range, Service, Table, Task, TaskState};
 
 /// How long a port stays open after the last ready task has closed it. Clients of a service whose
 /// only task is being replaced wait for the successor instead of being refused.
 const KEEP_OPEN: Duration = Timeouts::GAP;
+
+/// How long clients wait for a healthy successor before they get one that only listens. A member of a database may
+/// become healthy only after its healthy peers have reached it. Most other clients have given up by then.
+const AWAIT_HEALTH: Duration = Duration::from_secs(30);
 
 /// Converts a balancing policy.
 pub(crate) fn policy(policy: LbPolicy) -> Policy {
@@ -52,6 +56,8 @@ pub(super) fn wanted(networks: &NodeNetworks) -> Wanted {
 #[derive(Debug, Default)]
 pub(super) struct Translator {
     open: BTreeMap<(NetworkId, ServiceId), Ports>,
+    /// When the next service begins to use its starting tasks.
+    next_start: Option<Instant>,
 }
 
 /// Since when no ready task listens on each port; `None` while one does.
@@ -67,6 +73,7 @@ impl Translator {
         let known = networks.table.as_deref();
         let listed = known.map(|table| &table.networks[..]).unwrap_or_default();
         let before = std::mem::take(&mut self.open);
+        self.next_start = None;
         let mut translated: Vec<Network> = listed
             .iter()
             .map(|network| {
@@ -75,8 +82,11 @@ impl Translator {
                     let key = (network.id.clone(), service.id.clone());
                     let open = open_ports(service, &tasks, before.get(&key), now);
                     let ports = open.keys().copied().collect();
+                    let mut translated = translate_service(service, ports, tasks);
+                    let later = use_starting(&mut translated, &open, now);
+                    self.next_start = self.next_start.into_iter().chain(later).min();
                     self.open.insert(key, open);
-                    translate_service(service, ports, tasks)
+                    translated
                 });
                 translate_network(network, networks, services.collect())
             })
@@ -100,10 +110,11 @@ impl Translator {
         }
     }
 
-    /// When the next port closes, unless a task opens it again.
-    pub(super) fn next_close(&self) -> Option<Instant> {
+    /// When the table changes next without news: a port closes, or clients stop waiting for a healthy task.
+    pub(super) fn next_change(&self) -> Option<Instant> {
         let waiting = self.open.values().flat_map(BTreeMap::values).flatten();
-        waiting.min().map(|&at| at + KEEP_OPEN)
+        let closes = waiting.map(|&at| at + KEEP_OPEN);
+        closes.chain(self.next_start).min()
     }
 }
 
@@ -138,6 +149,30 @@ fn open_ports(
     open
 }
 
+/// Leads the address of a service without a ready task to the tasks that await their health. If clients wait for a
+/// successor, returns the later time for this instead.
+///
+/// The ports of these tasks are not remembered in `open`, so no client waits for the successor of a task that never
+/// served.
+fn use_starting(service: &mut Service, open: &Ports, now: Instant) -> Option<Instant> {
+    let tasks = || service.tasks.iter();
+    if tasks().any(|task| task.state == TaskState::Ready) || !tasks().any(Task::awaits_health) {
+        return None;
+    }
+    let served_until = open.values().flatten().max();
+    let from = served_until.map(|&at| at + AWAIT_HEALTH);
+    if from.is_some_and(|from| now < from) {
+        return from;
+    }
+    let listening = tasks()
+        .filter(|task| task.awaits_health())
+        .flat_map(|task| &task.listening);
+    let ports: BTreeSet<u16> = listening.chain(open.keys()).copied().collect();
+    service.ports = ports.into_iter().collect();
+    service.uses_starting = true;
+    None
+}
+
 fn translate_network(
     network: &NetworkTable,
     networks: &NodeNetworks,
@@ -157,11 +192,13 @@ fn translate_network(
 fn translate_service(service: &NetworkService, ports: Vec<u16>, tasks: Vec<Task>) -> Service {
     Service {
         name: service.name.clone(),
+        stack: service.stack.clone(),
         aliases: service.aliases.clone(),
         address: service.address,
         policy: policy(service.policy),
         prefer_local: service.prefer_local,
         ports,
+        uses_starting: false,
         tasks,
     }
 }
@@ -179,6 +216,11 @@ fn tasks(networks: &NodeNetworks, service: &NetworkService) -> Vec<Task> {
             address: task.address,
             listening,
             state,
+            identity: task.identity.as_ref().map(|identity| Identity {
+                slot: identity.slot,
+                host_names: identity.host_names.clone(),
+                awaits_health: identity.awaits_health,
+            }),
         })
     };
     service.tasks.iter().filter_map(translate).collect()
@@ -216,17 +258,20 @@ fn add_unlisted(translated: &mut Vec<Network>, networks: &NodeNetworks) {
             });
             translated[position].services.push(Service {
                 name: String::new(),
+                stack: String::new(),
                 aliases: Vec::new(),
                 address: None,
                 policy: Policy::default(),
                 prefer_local: false,
                 ports: Vec::new(),
+                uses_starting: false,
                 tasks: vec![Task {
                     id: id.to_string(),
                     node: networks.node.to_string(),
                     address: place.address,
                     listening: own.listening.clone(),
                     state: TaskState::Starting,
+                    identity: None,
                 }],
             });
         }

@@ -1,7 +1,7 @@
 //! Converts networks of containers, and their part of the routing table.
 
 use swarmlet_core::endpoints::{
-    NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay,
+    NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay, TaskIdentity,
 };
 use swarmlet_core::model::{Attachment, Network, NetworkSpec, ServiceAddress, TaskNetwork};
 
@@ -50,6 +50,7 @@ record!(NetworkTable {
 record!(NetworkService {
     id,
     name,
+    stack,
     aliases,
     address,
     policy,
@@ -58,7 +59,12 @@ record!(NetworkService {
     tasks
 });
 record!(NetworkTask {
-    id, address, listening, state; node = node_id
+    id, address, listening, state, identity; node = node_id
+});
+record!(TaskIdentity {
+    slot,
+    host_names,
+    awaits_health
 });
 nested!(
     NetworkSpec,
@@ -66,5 +72,6 @@ nested!(
     ServiceAddress,
     TaskNetwork,
     NetworkService,
-    NetworkTask
+    NetworkTask,
+    TaskIdentity
 );

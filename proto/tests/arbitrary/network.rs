@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use swarmlet_core::endpoints::{
-    NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay,
+    NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay, TaskIdentity,
 };
 
 use super::*;
@@ -86,28 +86,51 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         NetworkTaskState::Draining,
     ]);
     let ports = vec(any::<u16>(), 0..3);
-    let task = (task_id(), node_id(), any::<Ipv4Addr>(), ports, state).prop_map(
-        |(id, node, address, listening, state)| NetworkTask {
-            id,
-            node,
-            address,
-            listening,
-            state,
-        },
-    );
+    let identity = (any::<u32>(), vec(text(), 0..3), any::<bool>());
+    let identity = identity.prop_map(|(slot, host_names, awaits_health)| TaskIdentity {
+        slot,
+        host_names,
+        awaits_health,
+    });
+    let task = (
+        task_id(),
+        node_id(),
+        any::<Ipv4Addr>(),
+        ports,
+        state,
+        option::of(identity),
+    )
+        .prop_map(
+            |(id, node, address, listening, state, identity)| NetworkTask {
+                id,
+                node,
+                address,
+                listening,
+                state,
+                identity,
+            },
+        );
     let service = (
         service_id(),
-        text(),
+        (text(), text()),
         vec(text(), 0..3),
         option::of(any::<Ipv4Addr>()),
         (lb_policy(), any::<bool>(), any::<Option<bool>>()),
         vec(task, 0..3),
     )
         .prop_map(
-            |(id, name, aliases, address, (policy, prefer_local, expects_endpoint), tasks)| {
+            |(
+                id,
+                (name, stack),
+                aliases,
+                address,
+                (policy, prefer_local, expects_endpoint),
+                tasks,
+            )| {
                 NetworkService {
                     id,
                     name,
+                    stack,
                     aliases,
                     address,
                     policy,

@@ -12,7 +12,7 @@ use swarmlet_core::model::{
 };
 
 use super::observe::ports_to_text;
-use super::{files, label, mounts, network, options};
+use super::{engine_resolver, files, label, mounts, network, options};
 use crate::runtime::cpu_quota::CpuQuota;
 use crate::runtime::placeholder::{expand, expand_hostname, expand_mount};
 use crate::runtime::{RuntimeError, Scope, generic};
@@ -48,6 +48,7 @@ pub(super) fn body(
         image: Some(container.image.clone()),
         // Without a host name the engine uses the container's id, which distinguishes tasks.
         hostname,
+        domainname: container.settings.domainname.clone(),
         user: container.settings.user.clone(),
         env: Some(env),
         // For the engine, an empty list removes the image's entrypoint and keeps its command.
@@ -125,7 +126,7 @@ fn host_config(
             name: Some(RestartPolicyNameEnum::NO),
             maximum_retry_count: None,
         }),
-        ..options::host_config(&container.engine)
+        ..engine_resolver::configure(task, options::host_config(&container.engine))
     })
 }
 

@@ -9,6 +9,7 @@ mod cache;
 mod copy;
 mod create;
 mod creations;
+mod engine_resolver;
 mod events;
 mod exec;
 mod files;

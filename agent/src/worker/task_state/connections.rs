@@ -37,7 +37,9 @@ impl Entry {
             listening: self.listening().to_vec(),
             serving: self.serving().is_some(),
             name_servers: task.spec.container().map_or_else(Vec::new, |container| {
-                container.engine.dns.nameservers.clone()
+                // A loopback address means the container, but the resolver would reach the host there.
+                let servers = container.engine.dns.nameservers.iter().copied();
+                servers.filter(|server| !server.is_loopback()).collect()
             }),
         })
     }

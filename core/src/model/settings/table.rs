@@ -19,6 +19,14 @@ pub(in crate::model) const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10)
 /// minutes.
 pub(in crate::model) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Linux stores no longer domain.
+const MAX_DOMAIN: usize = 64;
+
+fn is_domain(text: &str) -> bool {
+    let is_name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    text.len() <= MAX_DOMAIN && text.bytes().all(is_name)
+}
+
 settings! {
     /// Settings of a container. Where there is no other default, it is the image's or the engine's. An empty text is the
     /// same as none.
@@ -50,6 +58,11 @@ settings! {
         6 => unhealthy_action: UnhealthyAction = (UnhealthyAction::Restart) {
             flag: "unhealthy-action", value_name: "ACTION", topic: Some(Topic::Health),
             help: "Action for a running task that becomes unhealthy",
+        }
+        190 => domainname: String {
+            flag: "domainname", value_name: "DOMAIN", compose: "domainname", schema: 2,
+            only: Some((is_domain, "a domain of at most 64 characters, such as example.com")),
+            help: "Domain of the containers, which completes their host name",
         }
     }
 

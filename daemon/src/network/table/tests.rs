@@ -27,6 +27,7 @@ fn task(number: u8, on: u128, state: NetworkTaskState, listening: &[u16]) -> Net
         address: address(number),
         listening: listening.to_vec(),
         state,
+        identity: None,
     }
 }
 
@@ -52,6 +53,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
     let service = NetworkService {
         id: ServiceId::from_random(5),
         name: "db".to_owned(),
+        stack: String::new(),
         aliases: vec!["database".to_owned()],
         address: Some(address(200)),
         policy: LbPolicy::LeastConn,
@@ -174,7 +176,7 @@ fn ports_stay_open_for_a_successor() {
         let table = translator.table(&networks(tasks, Vec::new()), 0, now);
         assert_eq!(table.networks[0].services[0].ports, expected, "{after} s");
         translator
-            .next_close()
+            .next_change()
             .map(|at| at.duration_since(start).as_secs())
     };
     let old = |state| task(21, 2, state, &[80]);
@@ -192,6 +194,46 @@ fn ports_stay_open_for_a_successor() {
     assert_eq!(check(70, vec![new(Ready, &[81])], &[81]), None);
     // Without a successor, there is nothing to wait for.
     assert_eq!(check(71, vec![new(Draining, &[81])], &[]), None);
+}
+
+#[test]
+fn starting_tasks_serve_while_no_client_waits_for_a_healthy_one() {
+    let mut translator = Translator::default();
+    let start = Instant::now();
+    let mut check = |after: u64, tasks: Vec<NetworkTask>, expected: (bool, &[u16])| {
+        let now = start + Duration::from_secs(after);
+        let table = translator.table(&networks(tasks, Vec::new()), 0, now);
+        let service = &table.networks[0].services[0];
+        assert_eq!(
+            (service.uses_starting, &service.ports[..]),
+            expected,
+            "{after} s"
+        );
+        let next = translator.next_change();
+        next.map(|at| at.duration_since(start).as_secs())
+    };
+    let starting = |listening: &[u16]| NetworkTask {
+        identity: Some(endpoints::TaskIdentity {
+            slot: 1,
+            host_names: Vec::new(),
+            awaits_health: true,
+        }),
+        ..task(22, 2, NetworkTaskState::Starting, listening)
+    };
+    let ready = || task(21, 2, NetworkTaskState::Ready, &[80]);
+    assert_eq!(check(0, vec![starting(&[80])], (true, &[80])), None);
+    // It has never served, so no client waits for its successor.
+    assert_eq!(check(1, vec![starting(&[])], (true, &[])), None);
+    assert_eq!(
+        check(2, vec![ready(), starting(&[81])], (false, &[80])),
+        None
+    );
+    assert_eq!(check(10, vec![starting(&[81])], (false, &[80])), Some(40));
+    assert_eq!(
+        check(40, vec![starting(&[81])], (true, &[80, 81])),
+        Some(70)
+    );
+    assert_eq!(check(70, vec![starting(&[81])], (true, &[81])), None);
 }
 
 #[test]

@@ -111,7 +111,8 @@ fn every_option_arrives_at_the_container() {
         ("/HostConfig/NanoCpus", json!(500_000_000)),
         ("/HostConfig/RestartPolicy/Name", json!("no")),
         ("/HostConfig/CapAdd", json!(["CAP_NET_ADMIN"])),
-        ("/HostConfig/Dns", json!(["192.0.2.1"])),
+        // The resolver of the network asks the server of `--dns`.
+        ("/HostConfig/Dns", json!(["10.208.0.1"])),
         ("/HostConfig/ExtraHosts", json!(["db:10.1.2.3"])),
         ("/HostConfig/GroupAdd", json!(["1234"])),
         ("/HostConfig/Init", json!(true)),
