@@ -66,7 +66,12 @@ pub(super) async fn await_stopping(name: &str, client: &Client) -> Result<(), Cl
 /// `volume use`.
 pub(super) async fn choose(name: &str, node: &str, client: &Client) -> Result<()> {
     await_stopping(name, client).await?;
-    call(client.control().use_volume(request(name, node))).await?;
+    let before = state(client).await?;
+    let chosen = call(client.control().use_volume(request(name, node))).await?;
+    let node = before.nodes().find(|it| it.id.as_str() == chosen.node_id);
+    if let Some(warning) = node.and_then(|it| volumes::outdated_choice(&before, name, &it.id)) {
+        eprintln!("warning: {warning}");
+    }
     Ok(())
 }
 

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Change, Outcome, Rejection, volume};
 use crate::changed::Changed;
 use crate::model::{
-    NodeId, NodeVolumes, ReportedVolume, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
+    NodeId, NodeVolumes, ReportedVolume, Timestamp, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
 };
 use crate::rules::volume::heir;
 use crate::state::State;
+
+/// For how long after a restore a new node may be a host that joins again: old managers must, and so must hosts that
+/// joined after the backup. An incarnation is the time of its restore. Later, a second copy is only left over.
+const REJOIN_WITHIN: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -> Outcome {
     let node = &report.node;
@@ -30,7 +35,8 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     if is_first && !report.is_partial {
         changed.extend(note_losses(state, change, node));
     }
-    if was_restored {
+    let is_recent = incarnation > 0 && change.at < Timestamp(incarnation).after(REJOIN_WITHIN);
+    if was_restored || (is_first && is_recent) {
         changed.extend(doubt_sources(state, change, report));
     }
     changed.extend(adopt(state, change));
@@ -40,10 +46,21 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
 /// Lets a user choose the copy of each volume that a node got after the backup. It was probably moved there, so the
 /// restored record names the outdated source.
 fn doubt_sources(state: &mut State, change: Change, report: &VolumeReport) -> Vec<Changed> {
-    let copies = report.present.iter().filter(|it| !it.identity.is_empty());
+    // The backup may know the copy, under the node that this host had before it joined again.
+    let is_new = |copy: &&ReportedVolume| {
+        let mut known = state.copies_of(&copy.name);
+        let recorded = state.volume(&copy.name).and_then(|it| it.identity.as_ref());
+        !copy.identity.is_empty()
+            && recorded != Some(&copy.identity)
+            && !known.any(|(node, it)| node.id != report.node && it.identity == copy.identity)
+    };
+    // A record that got its node after the restore is not from the backup.
+    let restored_at = Timestamp(state.cluster().map_or(0, |it| it.incarnation));
+    let copies = report.present.iter().filter(is_new);
     let doubted: Vec<(String, NodeId)> = copies
         .filter_map(|copy| state.volume(&copy.name))
         .filter(|volume| !volume.is_per_node && volume.node != report.node)
+        .filter(|volume| volume.created_at <= restored_at)
         .map(|volume| (volume.name.clone(), volume.node.clone()))
         .collect();
     let give =

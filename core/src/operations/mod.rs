@@ -60,7 +60,9 @@ use crate::model::{
 };
 use crate::state::State;
 
-pub use plan::{Plan, Refused, hostname, plan_backup, plan_move, plan_restore, running_user};
+pub use plan::{
+    Plan, Refused, check_fenced, hostname, plan_backup, plan_move, plan_restore, running_user,
+};
 
 /// How long an operation outlives the last sign of its driver. That is several elections, and all that a dead driver adds
 /// to the stop of a service.

@@ -235,7 +235,10 @@ fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refus
 }
 
 /// A task outlives its daemon. If the volume got another node meanwhile, clients could write to both copies.
-fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
+///
+/// # Errors
+/// The volume's node is down, but its host answers.
+pub fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
     let node = tying(state, name).and_then(|volume| state.node(&volume.node));
     let node = node.filter(|it| it.status.state == NodeState::Down && it.host_answers());
     let Some(host) = node.map(|node| &node.description.hostname) else {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::model::{Availability, OperationId, ServiceSpec, TaskState};
+use crate::model::{Availability, OperationId, Problem, ProblemKind, ServiceSpec, TaskState};
 use crate::testing::{World, node_id, service_id, spec, volume};
 
 pub(super) fn with_volumes(name: &str, volumes: &[&str]) -> ServiceSpec {
@@ -277,4 +277,24 @@ fn a_task_that_could_not_start_again_is_not_stopped() {
         assert!(!restore.is_ok_and(|plan| plan.target == Some(node_id(1))));
         assert!(moving(&world, 2).is_ok());
     }
+}
+
+#[test]
+fn a_volume_is_not_taken_from_a_host_that_still_answers() {
+    let mut world = world(|_| {});
+    world.node_is(1, NodeState::Down);
+    assert_eq!(check_fenced(&world.state, "data"), Ok(()));
+    let problems = vec![Problem {
+        since: world.now,
+        kind: ProblemKind::Silent,
+    }];
+    let id = node_id(1);
+    world.ok(Command::ReportProblems { id, problems });
+    let refusal = check_fenced(&world.state, "data").unwrap_err().to_string();
+    assert!(
+        refusal.ends_with("`swarmlet node rm --force n1`"),
+        "{refusal}"
+    );
+    world.ok(Command::RemoveNode { id: node_id(1) });
+    assert_eq!(check_fenced(&world.state, "data"), Ok(()));
 }

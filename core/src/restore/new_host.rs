@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::RestoreError;
 use crate::model::{
-    Cluster, LostVolume, Node, NodeState, NodeStatus, Returning, Timestamp, Version,
+    Cluster, LostVolume, Node, NodeState, NodeStatus, NodeVolumes, Returning, RuntimeKind,
+    Timestamp, Version,
 };
 use crate::recovery::{self, Survivor};
 use crate::state::State;
@@ -56,6 +57,7 @@ pub fn on_new_host(
         address: manager.address,
         now,
     };
+    await_volumes(&mut state, &host);
     state.nodes.insert(host.id.clone(), Arc::new(host));
     let mut state =
         recovery::go_on_alone(&state, &survivor).map_err(|_| RestoreError::NoCluster)?;
@@ -68,6 +70,25 @@ pub fn on_new_host(
             .to_owned();
     }
     Ok(state)
+}
+
+/// The new host may have got a volume after the backup. An outdated list makes tasks wait for its report, as for that of
+/// every old node. A backup without lists is from a schema without reports.
+fn await_volumes(state: &mut State, host: &Node) {
+    let known = state.all_node_volumes().next().map(|list| list.incarnation);
+    let Some(incarnation) = known.filter(|_| host.description.runtime == RuntimeKind::Docker)
+    else {
+        return;
+    };
+    let list = NodeVolumes {
+        node: host.id.clone(),
+        incarnation,
+        volumes: Vec::new(),
+        is_partial: false,
+        given_up: Vec::new(),
+        removals: Vec::new(),
+    };
+    state.node_volumes.insert(host.id.clone(), Arc::new(list));
 }
 
 /// What the backup says about a node's health is outdated.

@@ -282,3 +282,20 @@ fn a_volume_returns_only_when_its_node_is_down_and_never_starts_empty() {
         assert_eq!(new.state.cluster().unwrap().returning, None);
     }
 }
+
+#[test]
+fn the_new_host_has_yet_to_report_its_volumes() {
+    let mut old = world();
+    let list = crate::model::VolumeList::default();
+    let home = old.state.volume("data").unwrap().node.clone();
+    let other = (1..=3).find(|&number| node_id(number) != home).unwrap();
+    old.ok(crate::volumes::report(&old.state, &node_id(other), &list).unwrap());
+    let mut new = on_node_9(&old);
+    new.node_is(other, NodeState::Down);
+    let reason = |world: &World| {
+        crate::volumes::unconfirmed(&world.state, world.state.volume("data").unwrap())
+    };
+    assert!(reason(&new).unwrap().contains("moved to n9 after"));
+    new.ok(crate::volumes::report(&new.state, &node_id(9), &list).unwrap());
+    assert_eq!(reason(&new), None);
+}

@@ -99,7 +99,12 @@ fn reported<'a>(
         Some(Presence::Missing) => "no longer exists",
         Some(Presence::Replaced) if state.volume(name).is_some_and(is_doubted) => "may be outdated",
         Some(Presence::Replaced) => "was removed and created again",
-        _ => return Ok(Some(home)),
+        _ => {
+            let reason = state
+                .volume(name)
+                .and_then(|it| volumes::unconfirmed(state, it));
+            return reason.map_or(Ok(Some(home)), Err);
+        }
     };
     Err(format!(
         "volume {name} {what} on {}: restore it with `swarmlet volume restore {name} FILE`{}",

@@ -29,6 +29,9 @@
 //! | a clone of a host joins under another name | its volumes are further copies, despite their identities |
 //! | a node is down | its last report counts, so a task waits for the only copy |
 //! | the cluster is restored | new volumes wait until every node has reported again or was removed |
+//! | … and a volume was moved after the backup | tasks wait for the reports of nodes that are not down; a copy that the backup lacks makes a user choose |
+//! | … and its target reports late, or joins again within a day | the same, but a task that has started on the source continues |
+//! | … and the backup has the target's copy as left over | not noticed: a move keeps the identity of an existing copy |
 //! | a node has version 0.1 | its records get no identity, and its copies are unknown |
 //! | a report is lost, or the leader changes | the session repeats the list with each heartbeat until the state has it |
 //! | a node has too many volumes | its list is partial, and nothing counts as missing there |
@@ -41,8 +44,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub(crate) use drivers::check_drivers;
-pub use search::external;
-pub(crate) use search::{may_get, old_copies, other_copies, unrecorded};
+pub use search::{external, outdated_choice};
+pub(crate) use search::{may_get, old_copies, other_copies, unconfirmed, unrecorded};
 
 use crate::command::Command;
 use crate::model::{

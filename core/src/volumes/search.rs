@@ -1,7 +1,10 @@
 //! Finds the data of a volume that has no record, and names the copies that a user can choose.
 
 use super::{current, hostnames, is_recorded};
-use crate::model::{MountKind, Node, ReportedVolume, RuntimeKind, VolumeCopy};
+use crate::model::{
+    MountKind, Node, NodeId, NodeState, ProblemKind, ReportedVolume, RuntimeKind, Volume,
+    VolumeCopy,
+};
 use crate::state::State;
 
 /// The node with the only copy of a plain volume without a record; `None` if [`may_get`] alone limits the choice.
@@ -13,6 +16,46 @@ pub(crate) fn unrecorded<'a>(state: &'a State, name: &str) -> Result<Option<&'a 
         return Ok(None);
     }
     Ok(only_copy(state, name)?.map(|(node, _)| node))
+}
+
+/// Why tasks must not use a record yet: after a restore, a node that is about to report may have got the volume by a later
+/// move. Nodes that are down or have no engine are not awaited, because a recovery usually leaves some behind.
+pub(crate) fn unconfirmed(state: &State, volume: &Volume) -> Option<String> {
+    let will_report = |node: &&Node| {
+        let mut kinds = node.problems.iter().map(|problem| &problem.kind);
+        node.id != volume.node
+            && node.status.state != NodeState::Down
+            && node.description.runtime == RuntimeKind::Docker
+            && !kinds.any(|kind| matches!(kind, ProblemKind::Engine { .. }))
+    };
+    let awaited: Vec<&Node> = behind(state).filter(will_report).collect();
+    (!awaited.is_empty()).then(|| {
+        format!(
+            "volume {} may have moved to {} after the backup from which the cluster was restored: waiting for a \
+             report, or until that node is down",
+            volume.name,
+            hostnames(awaited)
+        )
+    })
+}
+
+/// Warns a user who chooses the copy on `node` although tasks have used another one since.
+#[must_use]
+pub fn outdated_choice(state: &State, name: &str, node: &NodeId) -> Option<String> {
+    let chosen = &state.node(node)?.description.hostname;
+    let is_given_up = state.node_volumes(node)?.is_given_up(name);
+    let Some(volume) = state.volume(name) else {
+        let has_others = state.copies_of(name).any(|(other, _)| other.id != *node);
+        return (is_given_up && has_others).then(|| {
+            format!("the copy of volume {name} on {chosen} was given up, and another one may have newer data")
+        });
+    };
+    let is_doubted = volume.identity.as_deref() == Some(Volume::LOST) && !is_given_up;
+    let last = state.node(&volume.node);
+    let last = last.map_or(&volume.hostname, |it| &it.description.hostname);
+    (volume.node != *node && !volume.is_per_node && !is_doubted).then(|| {
+        format!("tasks last used volume {name} on {last}: the copy on {chosen} lacks what they have written there")
+    })
 }
 
 /// Whether a node may become the node of a plain volume. It must not have a copy that was given up, and it must have
@@ -109,9 +152,7 @@ fn only_copy<'a>(
     state: &'a State,
     name: &str,
 ) -> Result<Option<(&'a Node, &'a ReportedVolume)>, String> {
-    let is_behind =
-        |node: &&Node| state.node_volumes(&node.id).is_some() && current(state, &node.id).is_none();
-    let behind: Vec<&Node> = state.nodes().filter(is_behind).collect();
+    let behind: Vec<&Node> = behind(state).collect();
     if !behind.is_empty() {
         return Err(format!(
             "volume {name} may be on {}, whose volumes are unknown since the cluster was restored: wait, or remove a \
@@ -129,6 +170,13 @@ fn only_copy<'a>(
             hostnames(copies.iter().map(|(node, _)| *node))
         )),
     }
+}
+
+/// The nodes whose lists are as old as the backup from which the cluster was restored.
+fn behind(state: &State) -> impl Iterator<Item = &Node> {
+    let lists = state.all_node_volumes();
+    let outdated = lists.filter(|list| current(state, &list.node).is_none());
+    outdated.filter_map(|list| state.node(&list.node))
 }
 
 fn usable<'a>(

@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::*;
 use crate::model::{NodeState, ServiceMode, ServiceSpec, TaskState, VolumeCopy};
@@ -323,16 +324,80 @@ fn options_that_would_have_no_effect_are_refused() {
     assert!(check(&world, None, slots).unwrap_err().contains("data-2"));
 }
 
-#[test]
-fn after_a_restore_the_source_of_a_later_move_is_not_used() {
-    let mut world = World::new(2);
+/// A cluster that was just restored. `data` is recorded on the first node, which has reported again, and is left over on
+/// the third, which is down.
+fn restored() -> World {
+    let mut world = World::new(3);
     has(&mut world, 1, &[plain("data", "1")]);
     has(&mut world, 2, &[]);
-    assert_eq!(place(&mut world), Ok(node_id(1)));
-    Arc::make_mut(world.state.cluster.as_mut().unwrap()).incarnation += 1;
+    has(&mut world, 3, &[plain("data", "3")]);
+    world.ok(Command::UseVolume(copy(1, "1")));
+    world.node_is(3, NodeState::Down);
+    Arc::make_mut(world.state.cluster.as_mut().unwrap()).incarnation = world.now.0;
     has(&mut world, 1, &[plain("data", "1")]);
-    let found = |world: &World| presence(&world.state, world.state.volume("data").unwrap());
-    assert_eq!(found(&world), Presence::Present);
+    world
+}
+
+#[test]
+fn after_a_restore_the_source_of_a_later_move_is_not_used() {
+    let check = |then: fn(&mut World)| {
+        let mut world = restored();
+        let reason = place(&mut world).unwrap_err();
+        assert!(
+            reason.starts_with("volume data may have moved to n2 after"),
+            "{reason}"
+        );
+        then(&mut world);
+        place(&mut world)
+    };
+    assert_eq!(check(|world| has(world, 2, &[])), Ok(node_id(1)));
+    assert_eq!(
+        check(|world| world.node_is(2, NodeState::Down)),
+        Ok(node_id(1))
+    );
+    let reason = check(|world| has(world, 2, &[plain("data", "2")])).unwrap_err();
+    assert!(
+        reason.starts_with("volume data may be outdated on n1"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn the_target_of_a_later_move_may_be_a_new_node() {
+    for (identity, hours, is_used) in [
+        ("4", 1, false),
+        ("4", 25, true),
+        ("1", 1, true),
+        ("3", 1, true),
+    ] {
+        let mut world = restored();
+        has(&mut world, 2, &[]);
+        world.pass(Duration::from_secs(hours * 3600));
+        let node = Box::new(node(4));
+        world.ok(Command::AddNode { node });
+        has(&mut world, 4, &[plain("data", identity)]);
+        assert_eq!(
+            place(&mut world).is_ok(),
+            is_used,
+            "{identity} after {hours} h"
+        );
+    }
+}
+
+#[test]
+fn the_choice_of_an_outdated_copy_gets_a_warning() {
+    let mut world = World::new(2);
+    let warning = |world: &World, number| outdated_choice(&world.state, "data", &node_id(number));
+    has(&mut world, 1, &[plain("data", "1")]);
     has(&mut world, 2, &[plain("data", "2")]);
-    assert_eq!(found(&world), Presence::Replaced);
+    assert_eq!(warning(&world, 2), None, "no task has used a copy");
+    world.ok(Command::UseVolume(copy(1, "1")));
+    assert_eq!(warning(&world, 1), None);
+    assert!(
+        warning(&world, 2)
+            .unwrap()
+            .starts_with("tasks last used volume data on n1")
+    );
+    give_up(&mut world);
+    assert!(warning(&world, 2).unwrap().contains("was given up"));
 }

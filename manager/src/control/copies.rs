@@ -20,7 +20,15 @@ impl ControlService {
         let state = self.current().await?;
         let copy = find(&state, request)?;
         let node_id = copy.node.to_string();
-        let Version(version) = self.propose(command(Box::new(copy))).await?;
+        let command = command(Box::new(copy));
+        if let Command::UseVolume(copy) = &command
+            && state
+                .volume(&copy.name)
+                .is_some_and(|it| it.node != copy.node)
+        {
+            super::volumes::check_fenced(&state, &copy.name)?;
+        }
+        let Version(version) = self.propose(command).await?;
         Ok(v1::VolumeCopyResponse { version, node_id })
     }
 

@@ -433,6 +433,7 @@ impl Control for ControlService {
     ) -> Answer<v1::RemoveVolumeResponse> {
         let state = self.current().await?;
         let name = request.into_inner().name;
+        volumes::check_fenced(&state, &name)?;
         let hostname = volumes::holders(&state, &name);
         let version = self.propose(Command::RemoveVolume { name }).await?.0;
         Ok(Response::new(v1::RemoveVolumeResponse {

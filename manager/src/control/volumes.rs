@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarmlet_core::model::{Constraint, ConstraintOp, ServiceSpec, Volume};
+use swarmlet_core::operations;
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, presence};
 use tonic::Status;
@@ -14,6 +15,13 @@ use tonic::Status;
 pub(super) fn named<'a>(state: &'a State, name: &str) -> Result<&'a Volume, Status> {
     let volume = state.volume(name);
     volume.ok_or_else(|| Status::not_found(format!("no such volume: {name}")))
+}
+
+/// Refuses to take a volume from a host whose containers may still run. `apply` cannot check this, because managers of
+/// version 0.1.0 accept the removal.
+pub(super) fn check_fenced(state: &State, name: &str) -> Result<(), Status> {
+    let checked = operations::check_fenced(state, name);
+    checked.map_err(|refused| Status::failed_precondition(refused.to_string()))
 }
 
 /// The host names of the nodes that have a volume of this name, or may have it, as in `a, b`.
