@@ -65,6 +65,10 @@ const MAX_PROBLEMS: usize = 20;
 /// In clusters with more nodes than this, nodes do not try each other's ports within [`SUSPECT`].
 const PROMPT_NODES: usize = 33;
 
+/// The leader keeps this many failures of one observation: all ports of 333 nodes. A list of this length may have been
+/// cut, so it does not show that other ports answer.
+pub const MAX_FAILING: usize = 1000;
+
 /// What a node observes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Observation {

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use prost::Message;
-use swarmlet_core::diagnosis::Observation;
+use swarmlet_core::diagnosis::{MAX_FAILING, Observation};
 use swarmlet_core::model::{
     ContainerStatus, NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp,
     VolumeList, cut,
@@ -24,8 +24,7 @@ use crate::request::CA_LIMIT_BYTES;
 /// many fit into one log entry with their reasons.
 const MAX_PORTS: usize = 4096;
 
-/// Limit for each kind of observation of one node, such as unreachable ports. A node has two ports to check on each
-/// other node, and the first few failures show the problem.
+/// Limit for each kind of observation of one node, such as full disks. The first few show the problem.
 const MAX_OBSERVED: usize = 100;
 
 /// Size limit of a node's description: the limit of the join request that first carried it.
@@ -197,7 +196,7 @@ pub(crate) fn description(
 /// Decodes a node's observation, up to the limits.
 pub(crate) fn observation(reader: &LenientReader, observation: v1::Observation) -> Observation {
     let mut seen = reader.observation(observation);
-    seen.failing.truncate(MAX_OBSERVED);
+    seen.failing.truncate(MAX_FAILING);
     seen.disks.truncate(MAX_OBSERVED);
     seen.descriptors.truncate(MAX_OBSERVED);
     let short = |text: &mut String| *text = cut(mem::take(text), TaskStatus::MAX_TEXT_BYTES);

@@ -6,7 +6,7 @@
 //! A host that was down without answering stays gone until its daemon reports. It has probably been restarted, and its
 //! tasks start only with the daemon.
 
-use super::{Failing, Heard, Observation, ProbedPort};
+use super::{Failing, Heard, MAX_FAILING, Observation, ProbedPort};
 use crate::liveness::LEFT;
 use crate::model::{Closed, Node, NodeState, ProblemKind, Task};
 use crate::state::State;
@@ -27,7 +27,7 @@ pub(super) fn find(state: &State, heard: &Heard, node: &Node) -> Option<ProblemK
     (answers || (is_open && node.host_answers())).then_some(ProblemKind::Silent)
 }
 
-/// Observations list only failures, so a port that is tried and not listed has answered.
+/// Observations list only failures, so a port that is tried and not listed has answered, unless the list was cut.
 fn reaches(observation: &Observation, node: &Node) -> bool {
     let ports = [
         (ProbedPort::Tasks, node.description.probe_port != 0),
@@ -35,10 +35,12 @@ fn reaches(observation: &Observation, node: &Node) -> bool {
         (ProbedPort::Cluster, node.manager.is_some()),
     ];
     ports.into_iter().any(|(port, is_tried)| {
-        let is_lost = |failing: &Failing| {
-            failing.node == node.id && failing.port == port && failing.found != Closed::Refused
-        };
-        is_tried && !observation.failing.iter().any(is_lost)
+        let is_it = |failing: &&Failing| failing.node == node.id && failing.port == port;
+        is_tried
+            && match observation.failing.iter().find(is_it) {
+                Some(failing) => failing.found == Closed::Refused,
+                None => observation.failing.len() < MAX_FAILING,
+            }
     })
 }
 
@@ -119,6 +121,20 @@ mod tests {
         assert!(!answers(&mut world, &heard([Closed::Dropped; 2])));
         // The host has started again, without its containers.
         assert!(!answers(&mut world, &refused));
+    }
+
+    #[test]
+    fn a_list_that_was_cut_shows_no_answer() {
+        for (length, expected) in [(MAX_FAILING - 1, true), (MAX_FAILING, false)] {
+            let mut heard = heard([Closed::Dropped; 2]);
+            let seen = heard.observations.get_mut(&node_id(1)).unwrap();
+            let other = Failing {
+                node: node_id(9),
+                ..seen.failing[0].clone()
+            };
+            seen.failing = vec![other; length];
+            assert_eq!(answers(&mut silent(), &heard), expected);
+        }
     }
 
     #[test]
