@@ -54,13 +54,10 @@ fn doubt_sources(state: &mut State, change: Change, report: &VolumeReport) -> Ve
             && recorded != Some(&copy.identity)
             && !known.any(|(node, it)| node.id != report.node && it.identity == copy.identity)
     };
-    // A record that got its node after the restore is not from the backup.
-    let restored_at = Timestamp(state.cluster().map_or(0, |it| it.incarnation));
     let copies = report.present.iter().filter(is_new);
     let doubted: Vec<(String, NodeId)> = copies
         .filter_map(|copy| state.volume(&copy.name))
         .filter(|volume| !volume.is_per_node && volume.node != report.node)
-        .filter(|volume| volume.created_at <= restored_at)
         .map(|volume| (volume.name.clone(), volume.node.clone()))
         .collect();
     let give =
