@@ -1,13 +1,12 @@
 //! `volume backup/restore/move`. Files are read and written on this computer, and buckets by the manager.
 
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
-use swarmlet_core::model::{Location, Service, Task};
+use swarmlet_core::model::Location;
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
@@ -38,9 +37,13 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
     let (done, flags) = match &command {
         VolumeDataCommand::Backup(args) => {
             let done = tokio::select! {
-                done = backup(args, client) => done,
+                done = backup(args, client) => Some(done),
                 // The default action would leave the partial file behind.
-                Ok(()) = tokio::signal::ctrl_c() => Err(anyhow!("interrupted; its tasks start again")),
+                Ok(()) = tokio::signal::ctrl_c() => None,
+            };
+            let Some(done) = done else {
+                eprintln!("The backup was interrupted. Stopped tasks start again.");
+                std::process::exit(130);
             };
             let failed = || format!("cannot back up volume {}", args.volume);
             (done.with_context(failed)?, &args.stop)
@@ -70,26 +73,7 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         print(&format!("The backup is {}\n", done.location))?;
         backup_key::tell_once(client).await;
     }
-    if let VolumeDataCommand::Restore(args) = &command {
-        warn_if_unused(&args.volume, client).await;
-    }
     wait(&done.services, flags, client).await
-}
-
-/// A mistyped name makes a new volume, and the service keeps its data.
-async fn warn_if_unused(name: &str, client: &Client) {
-    // The restore has succeeded, so the lack of a list is no error.
-    let Ok(tasks) = client.tasks("", "").await else {
-        return;
-    };
-    let services = client.services().await.unwrap_or_default();
-    let mut used: BTreeSet<String> = tasks.iter().flat_map(Task::volumes).collect();
-    used.extend(services.iter().flat_map(Service::shared_volumes));
-    if !used.is_empty() && !used.contains(name) {
-        eprintln!(
-            "warning: no service uses volume {name}: compare its name with `swarmlet volume ls`"
-        );
-    }
 }
 
 async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDone> {

@@ -37,6 +37,7 @@ pub(super) fn begin(state: &mut State, change: Change, new: &Operation) -> Outco
         held_at: Timestamp::default(),
         error: String::new(),
         is_tidy: new.target.is_none(),
+        is_copied: false,
         ..new.clone()
     };
     Ok(vec![put(state, change, operation)])
@@ -61,7 +62,10 @@ pub(super) fn step(state: &mut State, change: Change, step: &OperationStep) -> O
         (Action::Confirm, Phase::Stopping) if state.users_of(&operation).next().is_none() => {
             Phase::Stopped
         }
-        (Action::Install, Phase::Stopped) if !is_backup && is_owned => Phase::Installing,
+        (Action::Install, Phase::Stopped) if !is_backup && is_owned => {
+            operation.is_copied = true;
+            Phase::Installing
+        }
         (Action::Succeed, Phase::Stopped) if is_backup => Phase::Succeeded,
         (Action::Succeed, Phase::Installing) => {
             changed = hand_over(state, change, &operation, step)?;

@@ -36,6 +36,8 @@ pub struct Operation {
     pub error: String,
     /// Whether the target has removed what the operation left there. Always true without a target.
     pub is_tidy: bool,
+    /// Whether the target has got a complete copy.
+    pub is_copied: bool,
 }
 
 /// What an operation does.

@@ -44,8 +44,12 @@
 //! If the target stays silent in `Installing` and is not the owner, the operation is abandoned: the tasks start on the
 //! source, and the target undoes the installation when it is back. If the target is the owner, its directories may be
 //! half renamed, and the tasks can run nowhere else. The hold then lasts until the node answers or is removed.
+//!
+//! If the source of an abandoned move is lost before that clean-up, the target has the last copy. It then completes the
+//! installation instead. The owner stays, because tasks may have written there since: the user chooses.
 
 mod plan;
+mod restart;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -55,14 +59,17 @@ use std::time::Duration;
 
 use crate::command::Command;
 use crate::model::{
-    NodeId, NodeState, Operation, OperationAction as Action, OperationKind,
+    Node, NodeId, NodeState, Operation, OperationAction as Action, OperationKind,
     OperationPhase as Phase, OperationStep, Timestamp,
 };
 use crate::state::State;
+use crate::volumes::{Presence, presence};
 
 pub use plan::{
     Plan, Refused, check_fenced, hostname, plan_backup, plan_move, plan_restore, running_user,
+    unused_name,
 };
+pub use restart::{restarted, stranded};
 
 /// How long an operation outlives the last sign of its driver. That is several elections, and all that a dead driver adds
 /// to the stop of a service.
@@ -75,7 +82,7 @@ pub const INSTALL_WITHIN: Duration = Duration::from_secs(30);
 /// How long the record of an ended operation stays, so that a driver that was cut off can still read the result.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// What the leader must ask of the target of an operation. Both requests can be repeated.
+/// What the leader must ask of the target of an operation. Each request can be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Errand {
     /// Put the staged data in the place of the volumes.
@@ -84,6 +91,8 @@ pub enum Errand {
     Tidy,
     /// Put replaced data back first.
     Undo,
+    /// Install the staged data as a copy that tasks do not use, and then tidy.
+    Keep,
 }
 
 /// The steps that follow from the state and the time.
@@ -107,6 +116,7 @@ pub fn errands(state: &State) -> impl Iterator<Item = (&Operation, &NodeId, Erra
             Phase::Failed if is_elsewhere(operation) && operation.volumes.iter().any(is_chosen) => {
                 Errand::Tidy
             }
+            Phase::Failed if has_last_copy(state, operation) => Errand::Keep,
             Phase::Failed => Errand::Undo,
         };
         Some((operation, target, errand))
@@ -199,6 +209,23 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
         let seconds = operation.max_stop.as_secs_f64();
         format!("the tasks were held for {seconds} s: allow more time with --max-stop")
     })
+}
+
+/// Whether the target of a failed move has complete data that the source may have lost.
+fn has_last_copy(state: &State, operation: &Operation) -> bool {
+    let is_at_risk = |name: &String| {
+        state.volume(name).is_some_and(|volume| {
+            !state.node(&volume.node).is_some_and(Node::is_ready)
+                || matches!(
+                    presence(state, volume),
+                    Presence::Missing | Presence::Replaced
+                )
+        })
+    };
+    operation.kind == OperationKind::Move
+        && operation.is_copied
+        && state.keeps_owner(operation)
+        && operation.volumes.iter().any(is_at_risk)
 }
 
 /// Whether another node than the target has the volumes until the operation succeeds.

@@ -46,6 +46,7 @@ impl Plan {
             max_stop,
             error: String::new(),
             is_tidy: false,
+            is_copied: false,
         }
     }
 }
@@ -122,6 +123,18 @@ pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<
         volumes: vec![name.to_owned()],
         source: source.cloned(),
         target: Some(target.id.clone()),
+    })
+}
+
+/// Points out a name that may be mistyped: the cluster has volumes, but none of this name, and no service wants one.
+#[must_use]
+pub fn unused_name(state: &State, name: &str) -> Option<String> {
+    let of_tasks = state.tasks().flat_map(Task::volumes);
+    let of_services = state.services().flat_map(Service::shared_volumes);
+    let recorded = state.volumes().map(|volume| volume.name.clone());
+    let known: BTreeSet<String> = of_tasks.chain(of_services).chain(recorded).collect();
+    (!known.is_empty() && !known.contains(name)).then(|| {
+        format!("No service uses a volume {name}: compare the name with `swarmlet volume ls`.")
     })
 }
 

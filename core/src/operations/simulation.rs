@@ -259,8 +259,8 @@ impl Simulation {
         let (new, old) = host.staging.entry(operation.id.clone()).or_default();
         match (errand, new.is_some(), old.is_some()) {
             (Errand::Install, false, false) => panic!("the staged data is gone"),
-            (Errand::Install, true, false) => *old = Some(host.data.take()),
-            (Errand::Install, true, true) => host.data = new.take(),
+            (Errand::Install | Errand::Keep, true, false) => *old = Some(host.data.take()),
+            (Errand::Install | Errand::Keep, true, true) => host.data = new.take(),
             (Errand::Undo, false, true) => *new = Some(host.data.take().unwrap()),
             (Errand::Undo, true, true) => host.data = old.take().unwrap(),
             (Errand::Install, false, true) => {
@@ -268,7 +268,7 @@ impl Simulation {
                 step.identities.insert("data".to_owned(), node.to_string());
                 return self.in_flight.push(Command::StepOperation(step));
             }
-            (Errand::Tidy | Errand::Undo, ..) => {
+            (Errand::Tidy | Errand::Undo | Errand::Keep, ..) => {
                 host.staging.remove(&operation.id);
                 return self.in_flight.push(Command::StepOperation(step));
             }

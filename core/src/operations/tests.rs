@@ -298,3 +298,61 @@ fn a_volume_is_not_taken_from_a_host_that_still_answers() {
     world.ok(Command::RemoveNode { id: node_id(1) });
     assert_eq!(check_fenced(&world.state, "data"), Ok(()));
 }
+
+#[test]
+fn a_failed_move_keeps_a_complete_copy_whose_source_is_lost() {
+    for (end, expected) in [
+        (&[Action::Install, Action::Abandon][..], Errand::Keep),
+        (&[Action::Abort][..], Errand::Undo),
+    ] {
+        let mut world = world(|_| {});
+        let plan = moving(&world, 2).unwrap().unwrap();
+        let operation = begin(&mut world, plan);
+        assert!(take(&mut world, &operation, Action::Hold));
+        settle(&mut world);
+        for &action in end {
+            assert!(take(&mut world, &operation, action));
+        }
+        let errand = |world: &World| errands(&world.state).next().unwrap().2;
+        assert_eq!(errand(&world), Errand::Undo);
+        world.node_is(1, NodeState::Down);
+        assert_eq!(errand(&world), expected);
+        world.ok(Command::RemoveNode { id: node_id(1) });
+        assert_eq!(errand(&world), expected);
+    }
+}
+
+#[test]
+fn tasks_that_stay_stopped_on_a_drained_node_are_named_and_not_awaited() {
+    let mut world = world(|_| {});
+    world.availability(1, Availability::Drain);
+    settle(&mut world);
+    let plan = moving(&world, 2).unwrap().unwrap();
+    let operation = begin(&mut world, plan);
+    assert_eq!(restarted(&world.state, &operation), ["db"]);
+    assert_eq!(stranded(&world.state, &operation), None, "the task runs");
+    assert!(take(&mut world, &operation, Action::Hold));
+    settle(&mut world);
+    assert!(take(&mut world, &operation, Action::Abort));
+    settle(&mut world);
+    let said = stranded(&world.state, &operation).unwrap();
+    assert!(
+        said.starts_with("The tasks of db stay stopped, because n1"),
+        "{said}"
+    );
+
+    let restore = plan_restore(&world.state, "data", None).unwrap();
+    let restore = restore.operation(OperationId::from_random(2), Operation::MAX_STOP);
+    assert_eq!(restarted(&world.state, &restore), [""; 0]);
+    world.availability(1, Availability::Active);
+    assert_eq!(restarted(&world.state, &restore), ["db"]);
+    assert_eq!(stranded(&world.state, &operation), None);
+}
+
+#[test]
+fn only_an_unknown_name_among_other_volumes_is_pointed_out() {
+    assert_eq!(unused_name(&World::new(1).state, "date"), None);
+    let world = world(|_| {});
+    assert_eq!(unused_name(&world.state, "data"), None);
+    assert!(unused_name(&world.state, "date").is_some());
+}

@@ -7,7 +7,7 @@ use swarmlet_core::model::{
     Operation, OperationAction as Action, OperationId, OperationPhase as Phase, OperationStep,
     TaskStatus, Version, cut,
 };
-use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan};
+use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan, restarted, stranded};
 use swarmlet_core::schema::{self, Asked, FEATURES};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
 
-use super::{Result, VolumeError, Volumes, failed, services};
+use super::{Result, VolumeError, Volumes, failed};
 use crate::{propose, random, status};
 
 /// Several renewals may fail before the lease ends.
@@ -163,16 +163,25 @@ impl Driven {
             result = work => result,
             Err(error) = self.reached(Phase::Failed) => Err(error),
         };
-        if let Err(error) = &result {
-            let reason = error.to_string();
-            self.volumes.abort(&self.operation, &reason).await;
+        let reason = match result {
+            Ok(done) => return Ok(done),
+            Err(error) => error.to_string(),
+        };
+        self.volumes.abort(&self.operation, &reason).await;
+        Err(failed(self.with_stranded(reason)))
+    }
+
+    /// Adds to the text about the end of the operation that its tasks cannot start again, if that is so.
+    pub(super) fn with_stranded(&self, text: String) -> String {
+        match stranded(&self.volumes.raft.state(), &self.operation) {
+            Some(note) => format!("{}. {note}", text.trim_end_matches('.')),
+            None => text,
         }
-        result
     }
 
     /// Stops the tasks of the volumes, and returns their services.
     pub(super) async fn hold(&self) -> Result<Vec<String>> {
-        let services = services(&self.volumes.raft.state(), &self.operation);
+        let services = restarted(&self.volumes.raft.state(), &self.operation);
         if !services.is_empty() {
             let names = services.join(", ");
             self.volumes.note(format!("stopping the tasks of {names}"));
@@ -195,7 +204,8 @@ impl Driven {
     /// Waits until the leader has had the data installed.
     pub(super) async fn installed(&self) -> Result<()> {
         let ended = timeout(2 * INSTALL_WITHIN, self.reached(Phase::Succeeded)).await;
-        ended.unwrap_or_else(|_| {
+        let explained = |error: VolumeError| failed(self.with_stranded(error.to_string()));
+        ended.map(|result| result.map_err(explained)).unwrap_or_else(|_| {
             Err(failed(format_args!(
                 "the data is complete, but its node has not confirmed the installation. The {} continues when the \
                  node answers: see `swarmlet node ls`",

@@ -65,7 +65,7 @@ impl Volumes {
     async fn attempt(&self, operation: &Operation, target: &NodeId, errand: Errand) -> Result<()> {
         let (kind, action) = match errand {
             Errand::Install => (Kind::Install(NOTHING), Action::Succeed),
-            Errand::Tidy | Errand::Undo => {
+            Errand::Tidy | Errand::Undo | Errand::Keep => {
                 let undo = errand == Errand::Undo;
                 (Kind::Tidy(v1::VolumeTidy { undo }), Action::Tidy)
             }
@@ -73,6 +73,11 @@ impl Volumes {
         let mut step = operation.step(action);
         let mut node = self.connect(target).await?;
         for name in &operation.volumes {
+            if errand == Errand::Keep {
+                // After a refusal the volume is unchanged, and there is nothing to keep.
+                node.ask(staged(operation, name, Kind::Install(NOTHING)))
+                    .await?;
+            }
             let reply = node.ask(staged(operation, name, kind.clone())).await?;
             if !reply.refusal.is_empty() {
                 step = OperationStep {

@@ -17,12 +17,11 @@ mod node;
 mod restore;
 mod service;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
-use swarmlet_core::model::{Node, NodeId, Operation};
+use swarmlet_core::model::{Node, NodeId};
 use swarmlet_core::operations::Refused;
 use swarmlet_core::state::State;
 use swarmlet_proto::bulk::Outlet;
@@ -144,16 +143,6 @@ fn named_node<'a>(state: &'a State, name: &str) -> Result<&'a Node> {
 fn planned(node: Option<&NodeId>) -> Result<NodeId> {
     node.cloned()
         .ok_or_else(|| failed("the operation has no node"))
-}
-
-/// The services with tasks that have the volumes of an operation, or wait for them.
-fn services(state: &State, operation: &Operation) -> Vec<String> {
-    let tasks = state.tasks().filter(|it| it.is_member() && it.is_live());
-    let tasks = tasks.filter(|task| operation.touches(&task.volumes()));
-    // A task that could not start before a backup cannot start after it either.
-    let tasks = tasks.filter(|task| task.node.is_some() || operation.target.is_some());
-    let names: BTreeSet<&String> = tasks.map(|task| &task.service_name).collect();
-    names.into_iter().cloned().collect()
 }
 
 /// A size as people read it.

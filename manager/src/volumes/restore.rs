@@ -8,7 +8,7 @@ use swarmlet_archive::sealed::{self, Header, Key};
 use swarmlet_core::model::{
     Operation, OperationAction as Action, OperationPhase as Phase, Timestamp,
 };
-use swarmlet_core::operations::{Plan, plan_restore, running_user};
+use swarmlet_core::operations::{Plan, plan_restore, running_user, unused_name};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
@@ -129,10 +129,20 @@ impl Volumes {
         let mut node = self.connect(&planned(plan.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
         let hostname = node.hostname.clone();
-        if let Some(loss) = loss(state, &plan, &hostname, &found).filter(|_| !request.replace) {
+        let unused = unused_name(state, name);
+        // The name in the backup is not mistyped: its service may be deployed afterwards.
+        let is_own_name = opened.header.as_ref().is_some_and(|it| it.name == *name);
+        let doubt = unused.clone().filter(|_| !is_own_name);
+        let reasons = loss(state, &plan, &hostname, &found).into_iter();
+        let reasons: Vec<String> = reasons.chain(doubt).collect();
+        if !reasons.is_empty() && !request.replace {
             return Err(VolumeError::Unconfirmed(format!(
-                "This restores volume {name} on {hostname} from {origin}. {loss}"
+                "This restores volume {name} on {hostname} from {origin}. {}",
+                reasons.join(" ")
             )));
+        }
+        if let Some(unused) = unused {
+            self.note(unused);
         }
         let needed = opened.label(BYTES).and_then(|bytes| bytes.parse().ok());
         let driven = self.begin(plan, request.max_stop).await?;
@@ -156,6 +166,7 @@ impl Volumes {
         let (files, bytes) = (unpacked.files, size(unpacked.bytes));
         let summary =
             format!("Restored volume {name} on {hostname} from {origin}: {files} files, {bytes}.");
+        let summary = driven.with_stranded(summary);
         Ok(VolumeDone { summary, services })
     }
 }

@@ -8,7 +8,7 @@ use super::field::{mirrored, record};
 use crate::v1;
 
 record!(Operation {
-    id, version, kind, volumes, phase, error, is_tidy;
+    id, version, kind, volumes, phase, error, is_tidy, is_copied;
     source = source_id, target = target_id, since = since_ms, renewed_at = renewed_at_ms,
     held_at = held_at_ms, max_stop = max_stop_ns
 });

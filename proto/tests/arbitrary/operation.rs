@@ -26,8 +26,8 @@ pub(super) fn operation() -> impl Strategy<Value = Operation> {
     let what = (any::<u128>(), version(), kind, vec(text(), 0..3), phase);
     let nodes = (option::of(node_id()), option::of(node_id()));
     let times = (timestamp(), timestamp(), timestamp(), any::<u64>());
-    (what, nodes, times, text(), any::<bool>()).prop_map(|(what, nodes, times, error, is_tidy)| {
-        Operation {
+    (what, nodes, times, text(), any::<(bool, bool)>()).prop_map(
+        |(what, nodes, times, error, flags)| Operation {
             id: OperationId::from_random(what.0),
             version: what.1,
             kind: what.2,
@@ -40,9 +40,10 @@ pub(super) fn operation() -> impl Strategy<Value = Operation> {
             held_at: times.2,
             max_stop: Duration::from_nanos(times.3),
             error,
-            is_tidy,
-        }
-    })
+            is_tidy: flags.0,
+            is_copied: flags.1,
+        },
+    )
 }
 
 pub(super) fn step() -> impl Strategy<Value = OperationStep> {
