@@ -3,7 +3,8 @@
 //! ```text
 //! PREFIX/CLUSTER-ID/20261226T031500Z/scheduled              first; only in sets that the leader made
 //!                                    volumes/NAME.backup
-//!                                    cluster.backup         last; the set is complete with it
+//!                                    incomplete             only while a marked volume is missing
+//!                                    cluster.backup         last; the set is complete with it, unless it is marked so
 //! ```
 //!
 //! An object appears only when all of it is stored. The names alone therefore say what can be restored, without the
@@ -17,11 +18,13 @@ use crate::moment;
 /// The end of the name of every backup in a set.
 const SUFFIX: &str = ".backup";
 
-/// One object of a set. They are written in this order.
+/// One object of a set. They are removed in the reverse order, so that no set looks complete meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
     /// Says that the leader made the set, and may remove it.
     Marker,
+    /// Says that a volume is missing, although the set may have the backup of the cluster.
+    Incomplete,
     /// The backup of the volume with this name.
     Volume(String),
     /// The backup of the cluster's state.
@@ -69,7 +72,7 @@ impl Item {
     pub fn volume(&self) -> Option<&str> {
         match self {
             Self::Volume(name) => Some(name),
-            Self::Marker | Self::Cluster => None,
+            Self::Marker | Self::Incomplete | Self::Cluster => None,
         }
     }
 
@@ -78,6 +81,7 @@ impl Item {
     pub fn name(&self) -> String {
         match self {
             Self::Marker => "scheduled".to_owned(),
+            Self::Incomplete => "incomplete".to_owned(),
             Self::Volume(name) => format!("volumes/{name}{SUFFIX}"),
             Self::Cluster => format!("cluster{SUFFIX}"),
         }
@@ -85,9 +89,15 @@ impl Item {
 }
 
 impl BackupSet {
-    /// Whether it has its last object.
+    /// Whether it has the cluster and all volumes that it is meant to have.
     #[must_use]
     pub fn is_complete(&self) -> bool {
+        self.has_cluster() && !self.items.contains_key(&Item::Incomplete)
+    }
+
+    /// Whether the cluster can be restored from it.
+    #[must_use]
+    pub fn has_cluster(&self) -> bool {
         self.items.contains_key(&Item::Cluster)
     }
 
@@ -178,7 +188,7 @@ pub fn newest<'a>(
     having().next_back().ok_or_else(|| NotFound::Nothing {
         what: match item {
             Item::Volume(name) => format!("volume {name}"),
-            Item::Marker | Item::Cluster => "a cluster".to_owned(),
+            Item::Marker | Item::Incomplete | Item::Cluster => "a cluster".to_owned(),
         },
         location: listed.to_string(),
     })
@@ -207,7 +217,11 @@ pub fn expired<'a>(
     for set in own().rev().filter(|set| set.time <= good) {
         if set.is_complete() && room > 0 {
             room -= 1;
-        } else if set.items.keys().all(|item| kept.contains(&item)) {
+        } else if set
+            .items
+            .keys()
+            .all(|item| *item == Item::Incomplete || kept.contains(&item))
+        {
             expired.push(set);
             continue;
         }
@@ -240,7 +254,7 @@ fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
             (Item::Volume(name.to_owned()), parts.next()?)
         }
         (file, time) => {
-            let mut items = [Item::Marker, Item::Cluster].into_iter();
+            let mut items = [Item::Marker, Item::Incomplete, Item::Cluster].into_iter();
             (items.find(|item| item.name() == file)?, time)
         }
     };

@@ -34,9 +34,9 @@ mod troubles;
 use std::time::Duration;
 
 use crate::events::Event;
-use crate::model::{Content, Incident, Notifier, Timestamp, cut};
+use crate::model::{Content, Incident, Notifier, OperationKind, Timestamp, cut};
 use crate::state::State;
-use troubles::{BACKUP, DEPLOYMENT, JOB, LASTING, Trouble};
+use troubles::{BACKUP, DEPLOYMENT, JOB, LASTING, MOVE, RESTORE, Trouble};
 
 /// How far a new leader looks back in the events. Shorter than every quiet time, so that it repeats none of them.
 pub const LOOK_BACK: Duration = Duration::from_secs(120);
@@ -96,13 +96,23 @@ pub fn tested(notifier: &mut Notifier, result: Result<(), String>) {
     }
 }
 
-/// Records that the backup of `what` has failed.
-pub fn backup_failed(notifier: &mut Notifier, what: &str, reason: &str, now: Timestamp) {
+/// Records that a backup, a restore or a move of `what` has failed.
+pub fn failed(
+    notifier: &mut Notifier,
+    kind: OperationKind,
+    what: &str,
+    reason: &str,
+    now: Timestamp,
+) {
     let trouble = Trouble {
-        kind: BACKUP,
+        kind: match kind {
+            OperationKind::Backup => BACKUP,
+            OperationKind::Restore => RESTORE,
+            OperationKind::Move => MOVE,
+        },
         subject: what.to_owned(),
         occurrence: now.0.to_string(),
-        text: format!("backup of {what} failed: {reason}"),
+        text: format!("{kind} of {what} failed: {reason}"),
     };
     if !note(notifier, &trouble, MAX_INCIDENTS, now) {
         notifier.lost = notifier.lost.saturating_add(1);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarmlet_core::evacuation::{self, Failed, Step};
-use swarmlet_core::model::{NodeId, NoticeKind, Operation};
+use swarmlet_core::model::{NodeId, NoticeKind, Operation, OperationKind};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -121,10 +121,16 @@ impl Host {
 
     async fn report(&self, volume: &str, reason: &str) {
         let reason = format!(
-            "its host {} is being terminated, and the volume could not move to another node: {reason}",
+            "its host {} is being terminated, and still has the data: {reason}",
             self.hostname
         );
-        notifier::backup_failed(&self.raft, &format!("volume {volume}"), &reason).await;
+        notifier::failed(
+            &self.raft,
+            OperationKind::Move,
+            &format!("volume {volume}"),
+            &reason,
+        )
+        .await;
     }
 
     fn is_leader_leaving(&self) -> bool {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_sets::Item;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Location, LostVolume};
+use swarmlet_core::model::{Location, LostVolume, OperationKind};
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
 use tokio::time::{Instant, sleep};
@@ -118,8 +118,7 @@ impl Fetcher {
             Some(NextReturn::Restore(lost)) => {
                 if let Err(reason) = self.fetch(&state, lost).await {
                     let what = format!("volume {}", lost.name);
-                    let text = format!("it cannot be restored: {reason}");
-                    notifier::backup_failed(&self.raft, &what, &text).await;
+                    notifier::failed(&self.raft, OperationKind::Restore, &what, &reason).await;
                     self.failures.note(&lost.name, reason);
                 }
             }

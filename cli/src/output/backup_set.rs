@@ -25,7 +25,7 @@ impl From<v1::ListedBackupSet> for BackupRow {
         Self {
             location: set.location,
             created_at: Timestamp(set.time_ms),
-            state: match (set.is_scheduled, set.has_cluster) {
+            state: match (set.is_scheduled, set.has_cluster && !set.lacks_volumes) {
                 (true, true) => "complete",
                 (true, false) => "incomplete",
                 (false, _) => "manual",

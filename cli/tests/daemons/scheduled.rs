@@ -193,3 +193,21 @@ fn the_next_leader_completes_the_set_of_a_killed_one() {
     );
     assert_eq!(sets(&cluster, other, ""), ["complete", "complete"]);
 }
+
+#[test]
+fn a_set_that_lacks_a_volume_is_incomplete_and_restores_the_cluster() {
+    let (cluster, aws) = start(1);
+    cluster.ok(0, &words("cluster update --backup-to s3://shop"));
+    wait_for_good_set(&cluster, 0);
+    let objects = aws.account().bucket("shop").objects.clone();
+    let (name, sealed) = objects.first_key_value().unwrap();
+    let marker = name.replace("cluster.backup", "incomplete");
+    aws.account()
+        .bucket("shop")
+        .objects
+        .insert(marker, sealed.clone());
+    assert_eq!(sets(&cluster, 0, ""), ["incomplete"]);
+    cluster.ok(0, &words("cluster restore --yes s3://shop"));
+    cluster.ok(0, &words("cluster backups run"));
+    assert_eq!(sets(&cluster, 0, ""), ["complete"]);
+}

@@ -12,7 +12,7 @@
 //!
 //! - [`due`] reads only the state and the time. A new leader therefore neither skips nor repeats a set.
 //! - A volume's tasks stop for one successful copy per set, however often other parts of the set fail.
-//! - The cluster's backup is written last, and only if every marked volume is in the set.
+//! - The cluster's backup is written last, and once. If a marked volume is missing, the set is first marked as incomplete.
 //! - Sets are removed only after the destination has listed a newer one as complete.
 //!
 //! # Failures
@@ -21,7 +21,7 @@
 //! |---|---|
 //! | the leader dies or is replaced | the next leader discards unfinished uploads, and continues the set |
 //! | the destination fails, or a permission is missing | the attempt fails before a task stops |
-//! | a volume's node is down, or its dump fails | the other volumes are stored; the set stays incomplete |
+//! | a volume's node is down, or its dump fails | the other volumes and the cluster are stored; the set stays incomplete |
 //! | attempts keep failing | pauses double up to the interval; no set is removed; `doctor` and a notification say so |
 //! | a set takes longer than the interval | the next one waits for half an interval, so that tasks run in between |
 //! | all managers were off for several intervals | one set is made |

@@ -10,10 +10,11 @@ fn prefix() -> Location {
     "s3://shop/prod".parse().unwrap()
 }
 
-/// Each set is a cluster, a day and its items: `m` for the marker, `v` for a volume, `c` for the cluster.
+/// Each set is a cluster, a day and its items: `m` and `i` for the markers, `v` for a volume, `c` for the cluster.
 fn stored(sets: &[(u128, u64, &str)]) -> Vec<Location> {
     let item = |letter| match letter {
         'm' => Item::Marker,
+        'i' => Item::Incomplete,
         'v' => Item::Volume("data".to_owned()),
         _ => Item::Cluster,
     };
@@ -128,4 +129,16 @@ fn the_last_backup_of_a_volume_stays() {
     let sets = found(&prefix(), &stored(&sets));
     let expired = expired(&sets, &cluster(1), Timestamp(4 * DAY_MS), 1);
     assert_eq!(expired, [&sets[0], &sets[2]]);
+}
+
+#[test]
+fn a_set_without_a_volume_restores_the_cluster_and_replaces_no_other_set() {
+    let sets = [(1, 1, "mvc"), (1, 2, "mic"), (1, 3, "mvc"), (1, 4, "mic")];
+    let sets = found(&prefix(), &stored(&sets));
+    let newest = |item| newest(&prefix(), &sets, &item, None);
+    assert_eq!(newest(Item::Cluster), Ok(&sets[3]));
+    assert_eq!(newest(Item::Volume("data".to_owned())), Ok(&sets[2]));
+    let expired = |day: u64| expired(&sets, &cluster(1), Timestamp(day * DAY_MS), 2);
+    assert!(expired(4).is_empty());
+    assert_eq!(expired(3), [&sets[1]]);
 }

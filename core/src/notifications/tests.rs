@@ -40,7 +40,7 @@ impl Watched {
     }
 
     fn fail_backup(&mut self, what: &str) {
-        self.edit(|it, _, now| backup_failed(it, what, "no space", now));
+        self.edit(|it, _, now| failed(it, OperationKind::Backup, what, "no space", now));
     }
 
     fn run(&mut self, seconds: u64) {
@@ -219,4 +219,17 @@ fn a_new_url_gets_what_waits_and_a_stale_leader_changes_nothing() {
     it.edit(|it, _, now| set_url(it, "", now));
     assert!(it.world.try_one(Command::PutNotifier(stale)).is_err());
     assert_eq!(it.world.state.notifier(), None);
+}
+
+#[test]
+fn a_failed_move_is_no_failed_backup() {
+    let mut notifier = Notifier::default();
+    for kind in [OperationKind::Backup, OperationKind::Move] {
+        failed(&mut notifier, kind, "volume data", "no space", Timestamp(1));
+    }
+    let [_, moved] = &notifier.incidents[..] else {
+        panic!("{notifier:?}");
+    };
+    assert_eq!(moved.kind, "move-failed");
+    assert_eq!(moved.text, "move of volume data failed: no space");
 }

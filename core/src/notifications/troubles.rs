@@ -13,6 +13,8 @@ use crate::{certificates, liveness};
 
 /// The kinds, as messages name them.
 pub(super) const BACKUP: &str = "backup-failed";
+pub(super) const RESTORE: &str = "restore-failed";
+pub(super) const MOVE: &str = "move-failed";
 pub(super) const DEPLOYMENT: &str = "deployment-failed";
 pub(super) const JOB: &str = "job-failed";
 const CRASH_LOOP: &str = "crash-loop";

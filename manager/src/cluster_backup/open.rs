@@ -194,11 +194,11 @@ impl Backup {
     }
 }
 
-/// The newest complete set of each cluster, the newest first. If `own` has one, the others do not matter.
+/// The newest set with the state of each cluster, the newest first. If `own` has one, the others do not matter.
 fn newest_of_each<'a>(sets: &'a [BackupSet], own: Option<&ClusterId>) -> Vec<&'a BackupSet> {
     let mut seen = BTreeSet::new();
-    let complete = sets.iter().rev().filter(|set| set.is_complete());
-    let mut newest: Vec<_> = complete
+    let usable = sets.iter().rev().filter(|set| set.has_cluster());
+    let mut newest: Vec<_> = usable
         .filter(|set| seen.insert(set.cluster.clone()))
         .collect();
     if let Some(own) = own.map(ToString::to_string).filter(|id| seen.contains(id)) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::events::{Begin, Event, Kind};
-use swarmlet_core::model::{Notifier, Version};
+use swarmlet_core::model::{Notifier, OperationKind, Version};
 use swarmlet_core::notifications::{self, LOOK_BACK};
 use swarmlet_core::state::State;
 use tokio::time::sleep;
@@ -46,19 +46,19 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
     stop.run_until_cancelled(work).await;
 }
 
-/// Tells the user that a backup has failed. `what` is `cluster` or `volume NAME`; `reason` must contain no secret.
+/// Tells the user that a backup, a restore or a move has failed. `what` is `cluster` or `volume NAME`; `reason` must contain no secret.
 ///
 /// Call it on the leader, once for each failure. It logs the failure, and does not wait for the delivery. Without a
 /// URL, nothing is sent. Repeated failures of the same `what` do not flood the receiver.
-pub(crate) async fn backup_failed(raft: &Raft, what: &str, reason: &str) {
-    tracing::error!(what, reason, "a backup has failed");
+pub(crate) async fn failed(raft: &Raft, kind: OperationKind, what: &str, reason: &str) {
+    tracing::error!(what, reason, "a {kind} has failed");
     let note =
-        |it: &mut Notifier, _: &State| notifications::backup_failed(it, what, reason, raft.now());
+        |it: &mut Notifier, _: &State| notifications::failed(it, kind, what, reason, raft.now());
     if let Err(refused) = edit(raft, note).await {
         tracing::error!(
             what,
             ?refused,
-            "cannot record the notification about a failed backup"
+            "cannot record the notification about a failed {kind}"
         );
     }
 }

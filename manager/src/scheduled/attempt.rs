@@ -1,5 +1,6 @@
 //! One attempt to complete a backup set.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
@@ -25,6 +26,9 @@ const VOLUME_LIMIT: Duration = Duration::from_secs(6 * 3600);
 
 const MARKER: &[u8] =
     b"The leader of a swarmlet cluster made this set, and removes it when it expires.\n";
+
+const INCOMPLETE: &[u8] =
+    b"The backup of a marked volume has failed, and is missing in this set.\n";
 
 pub(super) struct Attempt<'a> {
     pub(super) raft: &'a Raft,
@@ -80,10 +84,10 @@ impl Attempt<'_> {
                         .push((format!("volume {name}"), error.to_string()));
                 }
             }
+            self.close(known.as_ref(), outcome).await?;
             if !outcome.failures.is_empty() {
                 return Ok(());
             }
-            self.state().await?;
         }
         let own = self.schedule.destination.join(self.cluster.as_str());
         let sets = self.store.sets(&own).await?;
@@ -112,9 +116,31 @@ impl Attempt<'_> {
     /// Also shows that the destination works, before any task stops.
     async fn begin(&self) -> Result<(), StoreError> {
         self.store.discard_unfinished(&self.location()).await?;
-        let mut upload = self.store.put(&self.place_of(&Item::Marker)).await?;
-        upload.write(MARKER).await?;
+        self.mark(&Item::Marker, MARKER).await
+    }
+
+    async fn mark(&self, item: &Item, text: &[u8]) -> Result<(), StoreError> {
+        let mut upload = self.store.put(&self.place_of(item)).await?;
+        upload.write(text).await?;
         upload.finish().await.map(drop)
+    }
+
+    /// Stores the cluster's backup, also if a volume has failed. `known` is the set from before this attempt.
+    async fn close(&self, known: Option<&BackupSet>, outcome: &Outcome) -> Result<(), Failure> {
+        let has = |item: &Item| known.is_some_and(|set| set.items.contains_key(item));
+        // A manager that no longer leads must not complete the set.
+        let state = self.raft.linearizable().await?;
+        if !outcome.failures.is_empty() {
+            self.mark(&Item::Incomplete, INCOMPLETE).await?;
+        }
+        // A cluster that was restored from this set must not replace its origin.
+        if !has(&Item::Cluster) {
+            self.state(state).await?;
+        }
+        if outcome.failures.is_empty() && has(&Item::Incomplete) {
+            self.store.delete(&self.place_of(&Item::Incomplete)).await?;
+        }
+        Ok(())
     }
 
     async fn volume(&self, name: &str, method: BackupMethod) -> Result<(), Failure> {
@@ -145,9 +171,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    async fn state(&self) -> Result<(), Failure> {
-        // A manager that no longer leads must not complete the set.
-        let state = self.raft.linearizable().await?;
+    async fn state(&self, state: Arc<State>) -> Result<(), Failure> {
         let output = self
             .store
             .put(&self.place_of(&Item::Cluster))

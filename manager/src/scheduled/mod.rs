@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{Due, due};
-use swarmlet_core::model::{BackupSchedule, Timestamp};
+use swarmlet_core::model::{BackupSchedule, OperationKind, Timestamp};
 use swarmlet_core::state::State;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -95,7 +95,7 @@ async fn attempt(raft: &Raft, volumes: &Volumes, set: Timestamp) -> Result<(), S
         () = unwanted => return Ok(()),
     };
     for (what, reason) in &outcome.failures {
-        notifier::backup_failed(raft, what, reason).await;
+        notifier::failed(raft, OperationKind::Backup, what, reason).await;
     }
     let record = |mut known: Option<BackupSchedule>| {
         if let Some(known) = known.as_mut().filter(|known| is_same(known)) {

@@ -176,7 +176,8 @@ fn listed(set: &BackupSet) -> v1::ListedBackupSet {
         location: set.location.to_string(),
         time_ms: set.time.0,
         is_scheduled: set.is_scheduled(),
-        has_cluster: set.is_complete(),
+        has_cluster: set.has_cluster(),
+        lacks_volumes: set.items.contains_key(&Item::Incomplete),
         volumes: set
             .items
             .keys()
