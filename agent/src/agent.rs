@@ -335,6 +335,13 @@ impl Agent {
         self.problems.clone()
     }
 
+    /// The local volumes of the tasks that this node is to run. It needs no manager.
+    pub async fn volumes(&self) -> BTreeSet<String> {
+        let tasks = load(self.store.clone()).await.tasks;
+        let wanted = tasks.iter().filter(|task| task.is_member());
+        wanted.flat_map(|task| task.volumes()).collect()
+    }
+
     /// Stops the agent. Its tasks continue to run.
     pub async fn stop(&self) {
         self.stop.cancel();

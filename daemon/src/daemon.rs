@@ -145,12 +145,13 @@ impl Daemon {
         Node::restore(&self.layout, self.settings.clone(), record, balancer).await
     }
 
-    /// Removes this node from its cluster.
-    pub(crate) async fn leave(&self, how: Leaving) -> Result<(), Status> {
+    /// Removes this node from its cluster. Returns the local volumes of its tasks.
+    pub(crate) async fn leave(&self, how: Leaving) -> Result<Vec<String>, Status> {
         let mut node = self.settled().await?;
         let Some(leaving) = node.as_ref() else {
             return Err(Status::failed_precondition(INACTIVE));
         };
+        let volumes = Vec::from_iter(leaving.agent.volumes().await);
         // Recorded before the other managers are told. Otherwise a node that they have removed
         // could restart as if it were still a member.
         self.layout.note_leaving(Some(how));
@@ -171,7 +172,7 @@ impl Daemon {
                 self.end.cancel();
             }
         }
-        result.map_err(|error| refused(&error))
+        result.map(|()| volumes).map_err(|error| refused(&error))
     }
 }
 

@@ -181,8 +181,8 @@ impl Local for LocalService {
             false => Leaving::Asked,
         };
         let daemon = self.daemon.clone();
-        spawned(async move { daemon.leave(how).await }).await?;
-        Ok(Response::new(v1::LeaveResponse {}))
+        let volumes = spawned(async move { daemon.leave(how).await }).await?;
+        Ok(Response::new(v1::LeaveResponse { volumes }))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::runtime::{Runtime, RuntimeError};
 /// Interval of lists without an event, because events may be lost.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// Time between two lists. A prune causes one event per volume.
+/// Time between two lists. A prune may cause one event per volume.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Pause while the engine is away.

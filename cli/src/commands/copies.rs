@@ -18,7 +18,7 @@ use crate::client::{Client, ClientError, call, read};
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 
-/// A state with the nodes, the records of volumes and the nodes' reports.
+/// A state with the nodes, the records of volumes, their active operations, and the nodes' reports.
 pub(super) async fn state(client: &Client) -> Result<State, ClientError> {
     let request = v1::ListVolumesRequest { name: None };
     let answer = call(client.control().list_volumes(request)).await?;
@@ -32,10 +32,18 @@ pub(super) async fn state(client: &Client) -> Result<State, ClientError> {
         .into_iter()
         .map(read)
         .collect::<Result<_, _>>()?;
+    let operations = answer
+        .operations
+        .into_iter()
+        .map(read)
+        .collect::<Result<_, _>>()?;
     let nodes = client.nodes_by_id().await?.into_values().collect();
     let version = Version(answer.version);
     let state = State::restore(version, None, nodes, Vec::new(), Vec::new(), Vec::new());
-    Ok(state.with_volumes(records).with_node_volumes(lists))
+    Ok(state
+        .with_volumes(records)
+        .with_node_volumes(lists)
+        .with_operations(operations))
 }
 
 fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {

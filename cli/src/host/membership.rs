@@ -205,7 +205,13 @@ pub(super) async fn request_leave(
     socket: &Path,
 ) -> Result<()> {
     let pid = client.info().await?.pid;
-    call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
+    let left = call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
+    for name in left.volumes {
+        eprintln!(
+            "WARNING: the data of volume {name} is only on this host, and stays in its engine. Its tasks wait until \
+             the host joins again; `swarmlet volume move {name} NODE` can then move it."
+        );
+    }
     start::wait_for_end(socket, pid).await;
     Ok(())
 }

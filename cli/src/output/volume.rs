@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::Serialize;
-use swarmlet_core::model::{Availability, Node, NodeId, NodeState, Service, Task, Volume};
+use swarmlet_core::model::{
+    Availability, Node, NodeId, NodeState, OperationKind, Service, Task, Volume,
+};
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, is_recorded, presence};
 
@@ -24,7 +26,7 @@ pub(crate) struct VolumeUsers {
 pub(crate) struct ShownVolume {
     #[serde(flatten)]
     volume: Volume,
-    /// `in use`, `unused`, `missing`, `replaced`, or what is wrong with the node, such as `node down`.
+    /// `in use`, `unused`, `moving`, `missing`, `replaced` and the like, or what is wrong with the node, such as `node down`.
     state: String,
     /// Names of the services that use the volume.
     services: BTreeSet<String>,
@@ -56,13 +58,20 @@ impl VolumeUsers {
         let other_copies = others
             .map(|(node, _)| node.description.hostname.clone())
             .collect();
+        let operation = self.state.operation_on(&volume.name).map(|it| it.kind);
+        let is_doubted = volume.identity.as_deref() == Some(Volume::LOST);
+        let word = match (operation, presence(&self.state, &volume)) {
+            _ if volume.is_per_node => "on several nodes",
+            (Some(OperationKind::Backup), _) => "backing up",
+            (Some(OperationKind::Restore), _) => "restoring",
+            (Some(OperationKind::Move), _) => "moving",
+            (None, Presence::Missing) => "missing",
+            (None, Presence::Replaced) if is_doubted => "in doubt",
+            (None, Presence::Replaced) => "replaced",
+            (None, Presence::Unknown | Presence::Present) => state(node, tasks.is_empty()),
+        };
         ShownVolume {
-            state: match presence(&self.state, &volume) {
-                _ if volume.is_per_node => "on several nodes".to_owned(),
-                Presence::Missing => "missing".to_owned(),
-                Presence::Replaced => "replaced".to_owned(),
-                Presence::Unknown | Presence::Present => state(node, tasks.is_empty()),
-            },
+            state: word.to_owned(),
             other_copies,
             services: services.chain(of_tasks).collect(),
             tasks,
@@ -71,16 +80,15 @@ impl VolumeUsers {
     }
 }
 
-fn state(node: Option<&Node>, is_unused: bool) -> String {
-    let state = match node.map(|node| (node.status.state, node.spec.availability)) {
+fn state(node: Option<&Node>, is_unused: bool) -> &'static str {
+    match node.map(|node| (node.status.state, node.spec.availability)) {
         None => "node removed",
         Some((NodeState::Down, _)) => "node down",
         Some((NodeState::Unknown, _)) => "node unreachable",
         Some((NodeState::Ready, Availability::Drain)) => "node drained",
         Some(_) if is_unused => "unused",
         Some(_) => "in use",
-    };
-    state.to_owned()
+    }
 }
 
 impl ShownVolume {
@@ -141,8 +149,9 @@ impl fmt::Display for ShownVolume {
 #[cfg(test)]
 mod tests {
     use swarmlet_core::model::{
-        Mount, MountKind, MountOptions, Role, TaskState, Timestamp, Version,
+        Mount, MountKind, MountOptions, Operation, OperationId, Role, TaskState, Timestamp, Version,
     };
+    use swarmlet_core::operations::Plan;
 
     use super::*;
     use crate::output::samples::{node, service, task};
@@ -209,6 +218,22 @@ mod tests {
             "Name:      data\nNode:      host1\nCreated:   1970-01-01T00:00:00.000Z\nState:     in use\n\
              Services:  db, dump\nTasks:     db.1\nAlso on:   none\n"
         );
+    }
+
+    #[test]
+    fn a_volume_whose_tasks_are_stopped_for_a_move_is_not_unused() {
+        let mut users = users(|_| {});
+        users.tasks.clear();
+        let plan = Plan {
+            kind: OperationKind::Move,
+            volumes: vec!["data".to_owned()],
+            source: None,
+            target: None,
+        };
+        let operation = plan.operation(OperationId::from_random(1), Operation::MAX_STOP);
+        users.state = users.state.with_operations(vec![operation]);
+        assert_eq!(users.shown(volume("data", 1)).state, "moving");
+        assert_eq!(users.shown(volume("logs", 1)).state, "unused");
     }
 
     #[test]

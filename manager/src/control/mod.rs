@@ -424,6 +424,11 @@ impl Control for ControlService {
                 None => state.all_node_volumes().map(Into::into).collect(),
                 Some(_) => Vec::new(),
             },
+            operations: state
+                .operations()
+                .filter(|it| it.is_active())
+                .map(Into::into)
+                .collect(),
         }))
     }
 

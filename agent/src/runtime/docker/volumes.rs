@@ -169,7 +169,8 @@ impl DockerRuntime {
         };
         let filters = HashMap::from([
             ("type", vec!["volume"]),
-            ("event", vec!["create", "destroy"]),
+            // Some engines tell of a prune only as a whole, without an event for each volume.
+            ("event", vec!["create", "destroy", "prune"]),
         ]);
         let events = client.events(Some(EventsOptionsBuilder::new().filters(&filters).build()));
         let events = events.take_while(|event| std::future::ready(event.is_ok()));
