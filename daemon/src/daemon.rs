@@ -151,7 +151,7 @@ impl Daemon {
         let Some(leaving) = node.as_ref() else {
             return Err(Status::failed_precondition(INACTIVE));
         };
-        let volumes = Vec::from_iter(leaving.agent.volumes().await);
+        let volumes = leaving.volumes().await;
         // Recorded before the other managers are told. Otherwise a node that they have removed
         // could restart as if it were still a member.
         self.layout.note_leaving(Some(how));

@@ -27,6 +27,9 @@ pub(crate) struct ServiceLogsArgs {
 pub(crate) struct StackLogsArgs {
     #[command(flatten)]
     pub(crate) flags: LogFlags,
+    /// Name of the stack, in place of STACK
+    #[arg(short = 'p', long, value_name = "NAME", help_heading = "Selection")]
+    pub(crate) project_name: Option<String>,
     /// Name of the stack [default: that of the Compose file in this directory]
     #[arg(value_name = "STACK")]
     pub(crate) name: Option<String>,

@@ -26,7 +26,7 @@ pub(crate) enum StackCommand {
     /// Show the logs of a stack, sorted by time
     Logs(StackLogsArgs),
     /// Run a command in a service of the Compose file in this directory
-    Exec(ExecArgs),
+    Exec(StackExecArgs),
     /// List the deployments of a stack, with their results
     History(StackHistoryArgs),
     /// Return a stack to an earlier deployment
@@ -73,6 +73,33 @@ pub(crate) struct ComposeFlags {
     pub(crate) name: Option<String>,
 }
 
+/// The stack of a command that reads no Compose file.
+#[derive(Debug, Args)]
+pub(crate) struct StackName {
+    /// Name of the stack, in place of STACK
+    #[arg(short = 'p', long, value_name = "NAME", conflicts_with = "name")]
+    project_name: Option<String>,
+    /// Name of the stack [default: that of the Compose file in this directory]
+    #[arg(value_name = "STACK")]
+    name: Option<String>,
+}
+
+impl StackName {
+    pub(crate) fn given(self) -> Option<String> {
+        self.name.or(self.project_name)
+    }
+}
+
+/// `stack exec`.
+#[derive(Debug, Args)]
+pub(crate) struct StackExecArgs {
+    /// Name of the stack [default: that of the Compose file in this directory]
+    #[arg(short = 'p', long, value_name = "NAME", help_heading = "Stack")]
+    pub(crate) project_name: Option<String>,
+    #[command(flatten)]
+    pub(crate) exec: ExecArgs,
+}
+
 /// `stack deploy`.
 #[derive(Debug, Args)]
 pub(crate) struct StackDeployArgs {
@@ -104,9 +131,8 @@ pub(crate) struct StackLsArgs {
 pub(crate) struct StackServicesArgs {
     #[command(flatten)]
     pub(crate) printed: ListFlags,
-    /// Name of the stack [default: that of the Compose file in this directory]
-    #[arg(value_name = "STACK")]
-    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) stack: StackName,
 }
 
 /// `stack ps`.
@@ -117,9 +143,8 @@ pub(crate) struct StackPsArgs {
     pub(crate) no_trunc: bool,
     #[command(flatten)]
     pub(crate) printed: ListFlags,
-    /// Name of the stack [default: that of the Compose file in this directory]
-    #[arg(value_name = "STACK")]
-    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) stack: StackName,
 }
 
 /// `stack history`.
@@ -127,9 +152,8 @@ pub(crate) struct StackPsArgs {
 pub(crate) struct StackHistoryArgs {
     #[command(flatten)]
     pub(crate) printed: ListFlags,
-    /// Name of the stack [default: that of the Compose file in this directory]
-    #[arg(value_name = "STACK")]
-    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) stack: StackName,
 }
 
 /// `stack rollback`.
@@ -139,9 +163,8 @@ pub(crate) struct StackRollbackArgs {
     /// success before it]
     #[arg(long, value_name = "N")]
     pub(crate) to: Option<u32>,
-    /// Name of the stack [default: that of the Compose file in this directory]
-    #[arg(value_name = "STACK")]
-    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) stack: StackName,
     #[command(flatten, next_help_heading = "Waiting")]
     pub(crate) wait: WaitFlags,
 }

@@ -49,11 +49,23 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
         StackCommand::Services(args) => services(args, client).await?,
         StackCommand::Ps(args) => ps(args, client).await?,
         StackCommand::Logs(args) => {
-            let (stack, chosen) = name::with_services(args.name, args.services, client).await?;
+            let (stack, chosen) = match args.project_name {
+                Some(stack) => (stack, args.name.into_iter().chain(args.services).collect()),
+                None => name::with_services(args.name, args.services, client).await?,
+            };
             let services = existing(client, &stack).await?;
             return logs::stack(&args.flags, (&stack, &chosen), &services, client).await;
         }
-        StackCommand::Exec(args) => return exec(args, Prefer::Local, client).await,
+        StackCommand::Exec(mut args) => {
+            let Some(stack) = args.project_name else {
+                return exec(args.exec, Prefer::Local, client).await;
+            };
+            // A service of another stack must not stand in for one that this stack lacks.
+            if !args.exec.target.starts_with(&format!("{stack}_")) {
+                args.exec.target = format!("{stack}_{}", args.exec.target);
+            }
+            return exec::run(args.exec, client).await;
+        }
         StackCommand::History(args) => history::history(args, client).await?,
         StackCommand::Rollback(args) => return history::rollback(args, client).await,
         StackCommand::Rm(args) => remove::rm(&args, client).await?,
@@ -122,7 +134,7 @@ async fn ls(args: &StackLsArgs, client: &Client) -> Result<()> {
 }
 
 async fn services(args: StackServicesArgs, client: &Client) -> Result<()> {
-    let stack = name::given_or_local(args.name)?;
+    let stack = name::given_or_local(args.stack.given())?;
     existing(client, &stack).await?;
     let of_stack = Filter {
         key: "label".to_owned(),
@@ -136,7 +148,7 @@ async fn services(args: StackServicesArgs, client: &Client) -> Result<()> {
 }
 
 async fn ps(args: StackPsArgs, client: &Client) -> Result<()> {
-    let services = existing(client, &name::given_or_local(args.name)?).await?;
+    let services = existing(client, &name::given_or_local(args.stack.given())?).await?;
     let args = ServicePsArgs {
         filter: Vec::new(),
         no_trunc: args.no_trunc,

@@ -61,6 +61,11 @@ impl Node {
         )
     }
 
+    /// The local volumes of the node's tasks.
+    pub(crate) async fn volumes(&self) -> Vec<String> {
+        Vec::from_iter(self.agent.volumes().await)
+    }
+
     /// Removes the node for good: its tasks, its balancer, and its files.
     pub(crate) async fn leave(self, layout: &Layout) -> Result<()> {
         let tasks = self.agent.leave().await;

@@ -15,7 +15,7 @@ use crate::output::{DeploymentRow, Style, list, print};
 const TOO_OLD: &str = "deployments need version 0.2 of swarmlet on every manager";
 
 pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<()> {
-    let stack = name::given_or_local(args.name)?;
+    let stack = name::given_or_local(args.stack.given())?;
     let history = match client.deployments(Some(&stack)).await {
         Err(ClientError::Unsupported(_)) => bail!("{TOO_OLD}: finish the upgrade"),
         history => history?,
@@ -35,7 +35,7 @@ pub(super) async fn rollback(args: StackRollbackArgs, client: &Client) -> Result
     let id = deploy::new_id()?;
     let request = v1::RollbackStackRequest {
         id: id.to_string(),
-        stack: name::given_or_local(args.name)?,
+        stack: name::given_or_local(args.stack.given())?,
         to: args.to,
         start: Some(deploy::start(&args.wait)),
     };
