@@ -18,5 +18,6 @@ mod ports;
 mod secrets;
 mod smoke;
 mod story;
+mod volume_guards;
 mod volume_reports;
 mod volumes;
