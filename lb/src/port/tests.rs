@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use super::*;
-use crate::{connection::Moved, table::Policy};
+use crate::{connection::Moved, status::EndpointCondition, table::Policy};
 
 struct Subject {
     port: Port,

@@ -5,23 +5,22 @@
 //! [`LogStore::open`] reads the whole log once and refuses a log that differs from what was acknowledged.
 //! [`super::witness`] covers the case that redb cannot detect.
 
+mod file;
+
 use std::fmt::Debug;
 use std::fs;
 use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, LogState, OptionalSend, RaftLogReader, StorageIOError};
-use redb::{
-    Builder, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, TableDefinition,
-};
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
 use swarmlet_proto::durable::{self, Unreadable};
-use swarmlet_proto::format::NewerFormat;
 use tokio::sync::watch;
 
+use self::file::{newer_format, open_database, restrict};
 use super::blocking;
 use super::error::RaftError;
 use super::seal::{Kind, SealError, Sealer};
@@ -32,14 +31,9 @@ use super::witness::{Testimony, Witness};
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 /// One record, the sealed [`Head`].
 const HEAD: TableDefinition<'_, (), &[u8]> = TableDefinition::new("head");
-/// Entries are written once and read once or twice soon after. redb's default cache of 1 GiB is far too large for
-/// this.
-const CACHE_BYTES: usize = 16 << 20;
 /// Size limit for the entries of one replication message. It is far below the 16 MiB that the receiver accepts, and
 /// enough for eight of the largest batches.
 const READ_LIMIT_BYTES: usize = 4 << 20;
-/// How long to wait until a previous process has closed the file.
-const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Everything about the log except its entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -497,55 +491,6 @@ fn read_head(transaction: &redb::ReadTransaction, sealer: &Sealer) -> Result<Hea
     rmp_serde::from_slice(&plain).map_err(|error| LogError::Decode(0, error))
 }
 
-/// Looks at the format before the file is opened for writing, which changes it. After a crash, the store must first
-/// repair its own pages; the format is then checked with the rest.
-fn newer_format(path: &Path, sealer: &Sealer) -> Option<NewerFormat> {
-    let database = builder().open_read_only(path).ok()?;
-    match read_head(&database.begin_read().ok()?, sealer) {
-        Err(LogError::Seal(_, SealError::Newer(format))) => Some(format),
-        _ => None,
-    }
-}
-
-/// Verifies every page when opening.
-fn builder() -> Builder {
-    let mut builder = Database::builder();
-    builder
-        .set_cache_size(CACHE_BYTES)
-        .set_check_integrity_on_open(true);
-    builder
-}
-
-/// Opens the file. Waits a little if a previous process still has it open.
-fn open_database(path: &Path) -> Result<Database, RaftError> {
-    let began = Instant::now();
-    loop {
-        match builder().open(path) {
-            Ok(database) => return Ok(database),
-            Err(DatabaseError::DatabaseAlreadyOpen) if began.elapsed() < LOCK_PATIENCE => {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            Err(DatabaseError::DatabaseAlreadyOpen) => {
-                return Err(RaftError::Locked {
-                    path: path.to_owned(),
-                });
-            }
-            Err(error) => return Err(unopened(path, error)),
-        }
-    }
-}
-
-/// Separates refusals of the operating system, such as a full disk, from damage. Refusals have an OS error number;
-/// the store's own errors, such as a file that is too short, have none.
-fn unopened(path: &Path, error: DatabaseError) -> RaftError {
-    match error {
-        DatabaseError::Storage(redb::StorageError::Io(error)) if error.raw_os_error().is_some() => {
-            RaftError::file("open", path, &error)
-        }
-        error => RaftError::damaged(path, error),
-    }
-}
-
 fn commit(
     database: &Database,
     sealer: &Sealer,
@@ -591,11 +536,6 @@ fn commit(
     }
     transaction.commit().map_err(redb::Error::from)?;
     Ok(())
-}
-
-fn restrict(path: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600))
 }
 
 /// redb panics on a range that ends before it begins.

@@ -10,6 +10,7 @@ use openraft::{CommittedLeaderId, EntryPayload};
 use tempfile::TempDir;
 
 use self::disk::{Disk, Operation};
+use super::file::{builder, unopened};
 use super::*;
 use crate::raft::types::Payload;
 
