@@ -3939,6 +3939,9 @@ pub struct TaskSpec {
     pub placement: ::core::option::Option<Placement>,
     #[prost(uint64, tag = "5")]
     pub force_update: u64,
+    /// The schema whose defaults apply; zero for those of version 0.1.0. The leader sets it, and ignores a client's value.
+    #[prost(uint32, tag = "200")]
+    pub defaults: u32,
     /// Absent: the engine's default.
     #[prost(message, optional, tag = "50")]
     pub log_driver: ::core::option::Option<LogDriver>,
