@@ -5,6 +5,8 @@
 //! | the agent's memory | plain | while a task of this node needs them |
 //! | the agent's directory ([`vault`]) | sealed | the same, also across restarts |
 //! | a directory in memory ([`plain_files`]) | plain | while the container runs that has them as files |
+//!
+//! A file of a relative path to which the container may write is also on the disk, like all that a container writes.
 
 mod template;
 mod vault;

@@ -9,6 +9,7 @@ mod cpu_quota;
 pub mod docker;
 pub mod exec;
 mod exits;
+mod filling;
 mod generic;
 pub mod log;
 mod memory;

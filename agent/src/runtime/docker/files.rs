@@ -1,32 +1,60 @@
 //! Mounts secrets and configs into containers.
 
+use std::path::PathBuf;
+
 use bollard::models::{Mount, MountType};
-use swarmlet_core::model::{ContainerSpec, FileKind, FileReference, Task};
+use swarmlet_core::model::{ContainerSpec, LocalKind, Task, TaskId};
 
 use crate::runtime::{RuntimeError, Scope, plain_files};
 
-/// A read-only mount for each secret and config, or why it is impossible. The agent writes the files before the
-/// container is created.
+/// A mount for each secret and config that is not in a volume, or why it is impossible. The agent writes the files before
+/// the container is created.
 pub(super) fn mounts(
     scope: &Scope,
     task: &Task,
     container: &ContainerSpec,
 ) -> Vec<Result<Mount, RuntimeError>> {
-    let mount = |(_, file): (FileKind, &FileReference)| {
-        let source = plain_files::path(scope, &task.id, &file.target)?;
-        Ok(Mount {
+    let mounts = container.files().filter_map(|(_, file)| {
+        let kind = container.local_path(&file.target).map(|path| path.kind);
+        let source = source(scope, task, container, &file.target).transpose()?;
+        Some(source.map(|source| Mount {
             target: Some(file.target.clone()),
             source: Some(source.display().to_string()),
             typ: Some(MountType::BIND),
-            read_only: Some(true),
+            read_only: Some(kind != Some(LocalKind::Writable)),
             ..Mount::default()
-        })
-    };
-    container.files().map(mount).collect()
+        }))
+    });
+    mounts.collect()
+}
+
+/// The file of the host that is mounted at the target of a secret or a config; `None` if a volume has the file.
+pub(super) fn source(
+    scope: &Scope,
+    task: &Task,
+    container: &ContainerSpec,
+    target: &str,
+) -> Result<Option<PathBuf>, RuntimeError> {
+    match container.local_path(target) {
+        Some(path) if container.volume_of(path).is_some() => Ok(None),
+        Some(path) if path.kind == LocalKind::Writable => {
+            Ok(Some(copy_path(scope, &task.id, target)))
+        }
+        _ => plain_files::path(scope, &task.id, target).map(Some),
+    }
+}
+
+/// The container's copy of a writable file. It is on the disk, because a log or a database could fill the host's `/run`.
+/// It is removed with the task's directory.
+pub(super) fn copy_path(scope: &Scope, task: &TaskId, target: &str) -> PathBuf {
+    let directory = scope.dir.join(task.as_str()).join("files");
+    directory.join(target.trim_start_matches('/'))
 }
 
 #[cfg(test)]
 mod tests {
+    use swarmlet_core::model::FileReference;
+
     use super::*;
     use crate::runtime::docker::create;
     use crate::worker::fake;

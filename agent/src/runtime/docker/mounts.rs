@@ -12,7 +12,7 @@ use super::{CALL_DEADLINE, DockerRuntime};
 use crate::runtime::{RuntimeError, Scope, socket_relay};
 
 /// The first version of the engine's API with subpaths of volumes, which came with Docker 26.
-const SUBPATH_SINCE: (u32, u32) = (1, 45);
+pub(super) const SUBPATH_SINCE: (u32, u32) = (1, 45);
 
 /// Returns the request for a volume or a path of the host; `None` for a temporary file system.
 pub(super) fn mount(mount: &Mount) -> Result<Option<EngineMount>, RuntimeError> {
@@ -109,31 +109,37 @@ fn tmpfs_options(options: &TmpfsOptions, read_only: bool) -> String {
 }
 
 impl DockerRuntime {
-    /// Refuses subpaths of volumes if the engine does not know them: it would mount the whole volume.
+    /// Refuses subpaths of volumes if the engine does not know them: it would mount the whole volume. Those of relative
+    /// paths work with every engine.
     pub(super) async fn check_subpaths(&self, task: &Task) -> Result<(), RuntimeError> {
-        let container = task.spec.container().into_iter();
-        let mut mounts = container.flat_map(|container| &container.mounts);
-        if mounts.all(|mount| mount.options.volume.subpath.is_empty()) {
+        let needs_them = task.spec.container().is_some_and(|container| {
+            let mut mounts = container.mounts.iter();
+            mounts.any(|it| !it.options.volume.subpath.is_empty() && !container.is_local_volume(it))
+        });
+        if !needs_them {
             return Ok(());
         }
-        let client = self.client(CALL_DEADLINE)?;
-        let call = client.version();
-        let found = self.call(CALL_DEADLINE, call).await?.value()?;
-        if has_subpaths(&found.api_version.unwrap_or_default()) {
+        let (api, version) = self.versions().await?;
+        if api >= SUBPATH_SINCE {
             return Ok(());
         }
         Err(RuntimeError::Rejected(format!(
-            "volume-subpath needs Docker 26 or later, and this engine has version {}",
-            found.version.unwrap_or_default()
+            "volume-subpath needs Docker 26 or later, and this engine has version {version}"
         )))
+    }
+
+    /// The versions of the engine's API and of the engine.
+    pub(super) async fn versions(&self) -> Result<((u32, u32), String), RuntimeError> {
+        let client = self.client(CALL_DEADLINE)?;
+        let found = self.call(CALL_DEADLINE, client.version()).await?.value()?;
+        let api = numbers(&found.api_version.unwrap_or_default());
+        Ok((api.unwrap_or_default(), found.version.unwrap_or_default()))
     }
 }
 
-fn has_subpaths(api_version: &str) -> bool {
-    let number = |text: &str| text.parse::<u32>().ok();
-    let parts = api_version.split_once('.');
-    let version = parts.and_then(|(major, minor)| Some((number(major)?, number(minor)?)));
-    version.is_some_and(|version| version >= SUBPATH_SINCE)
+fn numbers(api_version: &str) -> Option<(u32, u32)> {
+    let (major, minor) = api_version.split_once('.')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -215,7 +221,11 @@ mod tests {
     #[test]
     fn older_engines_have_no_subpaths() {
         for (version, expected) in [("1.44", false), ("1.45", true), ("2.0", true), ("", false)] {
-            assert_eq!(has_subpaths(version), expected, "{version}");
+            assert_eq!(
+                numbers(version) >= Some(SUBPATH_SINCE),
+                expected,
+                "{version}"
+            );
         }
     }
 }

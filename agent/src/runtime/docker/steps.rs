@@ -58,7 +58,11 @@ impl DockerRuntime {
         let id = self.creations.wait(&task.id, creation).await?;
         self.identities.note(&task.id, &id);
         self.fill_hosts(scope, task, &id).await?;
-        if let Err(error) = self.connect_and_start(task, &id).await {
+        let started = match self.open_local_paths(scope, task, &id).await {
+            Ok(()) => self.connect_and_start(task, &id).await,
+            failed => failed,
+        };
+        if let Err(error) = started {
             if !matches!(error, RuntimeError::Unavailable(_)) {
                 // The container is bound to these ports, so another attempt cannot use it.
                 self.remove_id(&id).await?;
@@ -88,6 +92,8 @@ impl DockerRuntime {
             socket_relay::ensure(scope, engine).await.map_err(failed)?;
         }
         let mut body = create::body(scope, task, ports)?;
+        let subpaths = self.provide_local_paths(scope, task).await?;
+        self.adapt_mounts(&mut body, &subpaths).await?;
         create::cap_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         hosts::mount(scope, task, &mut body)?;
         self.add_start_period(task, &mut body).await?;

@@ -79,7 +79,7 @@ impl DockerRuntime {
     }
 
     /// The engine returns an existing volume unchanged.
-    async fn create_if_missing(
+    pub(super) async fn create_if_missing(
         &self,
         name: &str,
         labels: &BTreeMap<String, String>,
@@ -230,7 +230,7 @@ fn checked(name: &str) -> Result<&str, RuntimeError> {
     )))
 }
 
-fn fresh_identity() -> Result<String, RuntimeError> {
+pub(super) fn fresh_identity() -> Result<String, RuntimeError> {
     let mut bytes = [0; 16];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| RuntimeError::Refused("the system has no random numbers".to_owned()))?;
@@ -238,7 +238,7 @@ fn fresh_identity() -> Result<String, RuntimeError> {
 }
 
 /// A disk that hangs must not stop the agent.
-async fn off_thread<T: Send + 'static>(
+pub(super) async fn off_thread<T: Send + 'static>(
     look: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RuntimeError> {
     match tokio::time::timeout(CALL_DEADLINE, tokio::task::spawn_blocking(look)).await {
