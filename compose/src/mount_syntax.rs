@@ -30,6 +30,8 @@ pub(crate) struct Written {
     pub(crate) source: String,
     pub(crate) target: String,
     pub(crate) read_only: bool,
+    /// Whether the file says `:rw` or `read_only: false`.
+    pub(crate) is_explicit: bool,
     pub(crate) options: MountOptions,
     /// Options of the short form.
     pub(crate) short: Vec<String>,
@@ -84,8 +86,8 @@ fn short(text: &str) -> Result<Written, String> {
     };
     for option in options {
         match option {
-            "ro" => written.read_only = true,
-            "rw" => written.read_only = false,
+            "ro" => (written.read_only, written.is_explicit) = (true, false),
+            "rw" => (written.read_only, written.is_explicit) = (false, true),
             option => written.short.push(option.to_owned()),
         }
     }
@@ -99,7 +101,11 @@ fn long(item: &Item<'_>) -> Option<Written> {
             "type" => written.kind = Some(field.parsed(kind)?),
             "source" => written.source = field.text().unwrap_or_default().to_owned(),
             "target" => written.target = field.text().unwrap_or_default().to_owned(),
-            "read_only" => written.read_only = field.flag().unwrap_or_default(),
+            "read_only" => {
+                let flag = field.flag();
+                (written.read_only, written.is_explicit) =
+                    (flag == Some(true), flag == Some(false));
+            }
             "x-volume" => written.volume = field.parsed(volume_key),
             "consistency" => field.ignore("the consistency of mounts has no effect on Linux"),
             "bind" | "volume" | "tmpfs" => options(&field, &mut written),

@@ -6,6 +6,7 @@ use swarmlet_core::model::{Mount, MountKind};
 
 use crate::definitions::Kind;
 use crate::item::Item;
+use crate::local_mounts::Local;
 pub(crate) use crate::mount_list::{Listed, lenders, listed};
 use crate::mount_syntax::{Written, short_option};
 use crate::project::Project;
@@ -46,6 +47,7 @@ fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
         source,
         target,
         read_only,
+        is_explicit,
         mut options,
         short,
         ..
@@ -59,7 +61,15 @@ fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
                 return;
             };
             if is_local {
-                return paths::mount(&path, target, read_only, taken, item, draft);
+                let local = Local {
+                    path: &path,
+                    target: &target,
+                    read_only,
+                    is_explicit: is_explicit && !read_only,
+                    taken,
+                    item,
+                };
+                return paths::mount(&local, draft);
             }
             if !options.bind.create_source {
                 notes::host_path(&path, item);

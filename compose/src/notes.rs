@@ -50,6 +50,7 @@ pub(crate) fn container(
     let user = container.settings.user.as_deref().unwrap_or_default();
     for (kind, file) in container.files() {
         if let Some(field) = service.entry(&format!("{kind}s"))
+            && container.local_path(&file.target).is_none()
             && !may_read(user, file)
         {
             field.note(format!(
@@ -72,13 +73,30 @@ fn uses_docker_provider(container: &ContainerSpec, configs: &BTreeMap<&str, &Fil
     let words = [&container.entrypoint, &container.args, &container.env];
     let texts = words.into_iter().flatten().cloned().chain(files);
     let texts: Vec<String> = texts.map(|text| text.to_ascii_lowercase()).collect();
+    // An option of a provider enables it, also if the option is false.
+    let is_off = |line: &str| {
+        let key = line
+            .strip_suffix("false")
+            .map(|key| key.trim_end_matches(['=', ':', ' ']));
+        key.is_some_and(|key| {
+            ["docker", "swarm", "swarmmode"]
+                .iter()
+                .any(|end| key.ends_with(end))
+        })
+    };
     let lines = || {
         let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
-        lines.filter(|line| !line.starts_with('#') && !line.ends_with("false"))
+        lines.filter(|line| !line.starts_with('#') && !is_off(line))
     };
     let has = |parts: &[&str]| lines().any(|line| parts.iter().any(|part| line.contains(part)));
     let is_key = |key: &str| lines().any(|line| line.starts_with(key));
-    (has(&["providers.docker", "providers_docker"]) || is_key("docker:"))
+    // The last two are those of Traefik 1.
+    (has(&[
+        "providers.docker",
+        "providers_docker",
+        "--docker",
+        "[docker]",
+    ]) || is_key("docker:"))
         && !has(&["providers.swarm", "providers_swarm", "swarmmode"])
         && !is_key("swarm:")
 }
@@ -95,7 +113,7 @@ fn may_read(user: &str, file: &FileReference) -> bool {
     let bit = if is(user, file.uid) {
         0o400
     } else if is(group, file.gid) {
-        0o044
+        0o040
     } else {
         0o004
     };

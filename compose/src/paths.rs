@@ -1,16 +1,12 @@
 //! Mounts of files and directories that exist only on the user's machine.
 //!
-//! | on the user's machine | in the container |
-//! |---|---|
-//! | a file | a config of the stack |
-//! | a directory that containers only read | a read-only temporary file system with a config for each file |
-//! | a directory to which a container may write | a volume for its data, also with a config for each file |
-//! | nothing, or an empty directory, to which a container may write | a volume |
-//! | nothing, and containers only read | an empty, read-only temporary file system |
+//! Each file becomes a config of the stack. `homes` decides which paths have a volume, and `local_mounts` makes the
+//! mounts.
 //!
 //! A volume ties the tasks to one node. A temporary file system would lose what a program writes next to its
 //! configuration, and a program that finds its database missing creates an empty one without a word.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -20,6 +16,7 @@ use swarmlet_core::model::{
 };
 
 use crate::item::Item;
+use crate::local_mounts::{Entry, Local};
 use crate::message::Message;
 use crate::project::Project;
 use crate::service::Draft;
@@ -101,21 +98,22 @@ pub(crate) struct Shipped {
     /// The files by their paths.
     pub(crate) files: BTreeMap<String, FileSpec>,
     /// See [`Stack::filled`](crate::Stack::filled).
-    pub(crate) filled: BTreeMap<String, Message>,
+    pub(crate) filled: BTreeMap<(String, String), Message>,
     names: BTreeMap<String, String>,
     bytes: usize,
     visits: usize,
 }
 
-/// Gives a container what is at a path of the user's machine. `taken` are the paths in the container that have mounts.
-pub(crate) fn mount(
-    path: &str,
-    target: String,
-    read_only: bool,
-    taken: &BTreeSet<String>,
-    item: &Item<'_>,
-    draft: &mut Draft<'_>,
-) {
+/// Gives a container what is at a path of the user's machine.
+pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
+    let Local {
+        path,
+        target,
+        read_only,
+        taken,
+        item,
+        ..
+    } = *local;
     let project = draft.project;
     let is_written = project.written.contains(path);
     let mut files = Vec::new();
@@ -125,46 +123,39 @@ pub(crate) fn mount(
         item,
         taken,
         limit,
+        entries: RefCell::default(),
     };
     let found = search.collect(path, target.trim_end_matches('/'), &mut files);
+    let looks_like_file = has_extension(path) && has_extension(target) && !target.ends_with('/');
     let is_directory = match found {
         Ok(is_directory) => is_directory,
-        Err(error) if error.kind() == io::ErrorKind::NotFound && is_written => true,
         // A directory in place of a file would only break the program, whose old tasks still work.
         Err(error)
-            if error.kind() == io::ErrorKind::NotFound
-                && !(has_extension(path) && has_extension(&target)) =>
+            if error.kind() == io::ErrorKind::NotFound && (is_written || !looks_like_file) =>
         {
-            item.warn(format!(
-                "{path} does not exist, so the container gets an empty directory: create it, or correct the path"
-            ));
-            return draft.container.mounts.push(temporary(target));
+            if looks_like_file || project.homes.of(path).is_none() {
+                item.warn(format!(
+                    "{path} does not exist, so the container gets an empty directory: create it, or correct the path"
+                ));
+            }
+            search.note(target.trim_end_matches('/'), true, None);
+            true
         }
         Err(error) => return item.error(refusal(path, &error)),
     };
-    let source =
-        (is_directory && is_written).then(|| volume_name(&Owner::Path(path.to_owned()), project));
-    let s = if files.len() == 1 { "" } else { "s" };
-    item.note(match &source {
-        Some(source) if files.is_empty() => {
-            format!("{path} has no files: volume {source} keeps the data")
+    // The mount of version 0.1.0. It must never change: an unchanged file would then replace tasks.
+    let earlier = is_directory.then(|| {
+        if !is_written {
+            return temporary(target.to_owned());
         }
-        _ => format!("{path} travels with the stack ({} file{s})", files.len()),
-    });
-    if let Some(source) = source {
+        let source = volume_name(&Owner::Path(path.to_owned()), project);
         let below = format!("{}/", target.trim_end_matches('/'));
         let has_mounts = !files.is_empty() || taken.iter().any(|other| other.starts_with(&below));
-        if !files.is_empty() && !read_only {
-            fill(path, &source, item, project);
-        }
-        // The engine cannot mount anything within a volume that is mounted read-only.
-        let mut mount = volume(source, target, read_only && !has_mounts, project);
-        // As in Compose, files of the image are not among those of the directory.
+        let mut mount = volume(source, target.to_owned(), read_only && !has_mounts, project);
         mount.options.volume.no_copy = !files.is_empty();
-        draft.container.mounts.push(mount);
-    } else if is_directory {
-        draft.container.mounts.push(temporary(target));
-    }
+        mount
+    });
+    local.add(search.entries.into_inner(), earlier, draft);
     draft.container.configs.extend(files);
 }
 
@@ -175,27 +166,12 @@ fn has_extension(path: &str) -> bool {
         .is_some_and(|extension| extension != "d")
 }
 
-/// Remembers a volume that gets files, and tells the user once.
-fn fill(path: &str, volume: &str, item: &Item<'_>, project: &Project<'_>) {
-    let mut shipped = project.shipped.borrow_mut();
-    if shipped.filled.contains_key(volume) {
-        return;
-    }
-    item.warn(format!(
-        "the container may write to {path}: volume {volume} on one node keeps what it writes. If it only reads, add :ro, \
-         and its tasks can run on every node"
-    ));
-    let hides = item.message(format!(
-        "{path} had no files at the last deployment, and now has some. They would hide files with the same names in \
-         volume {volume}: remove them, or mount them from another directory"
-    ));
-    shipped.filled.insert(volume.to_owned(), hides);
-}
-
 fn refusal(path: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            format!("{path} does not exist: create it, or correct the path")
+            format!(
+                "{path} does not exist: create it, or correct the path. For an empty directory, end the target with /"
+            )
         }
         io::ErrorKind::FileTooLarge => format!(
             "{path} is too large to travel with the stack (at most {} KiB and {MAX_FILES} files): build it into the \
@@ -217,9 +193,19 @@ struct Search<'a> {
     taken: &'a BTreeSet<String>,
     /// The number of visits in [`Shipped`] at which the search ends.
     limit: usize,
+    /// What was found, each directory before its contents.
+    entries: RefCell<Vec<Entry>>,
 }
 
 impl Search<'_> {
+    fn note(&self, target: &str, is_directory: bool, access: Option<Access>) {
+        self.entries.borrow_mut().push(Entry {
+            target: target.to_owned(),
+            is_directory,
+            access,
+        });
+    }
+
     /// Stores a file, or all files below a directory. `files` gets a reference to each. Returns whether `path` is a
     /// directory.
     fn collect(
@@ -233,8 +219,12 @@ impl Search<'_> {
         }
         self.project.shipped.borrow_mut().visits += 1;
         let mut entries = match self.project.find(Path::new(path))? {
-            Found::Directory(entries, _) => entries,
+            Found::Directory(entries, access) => {
+                self.note(target, true, Some(access));
+                entries
+            }
             Found::File { content, access } => {
+                self.note(target, false, Some(access));
                 let name = name(path, self.project);
                 let mut shipped = self.project.shipped.borrow_mut();
                 let is_new = !shipped.files.contains_key(path);
@@ -285,7 +275,12 @@ impl Search<'_> {
 }
 
 /// A volume of the stack.
-fn volume(source: String, target: String, read_only: bool, project: &Project<'_>) -> Mount {
+pub(crate) fn volume(
+    source: String,
+    target: String,
+    read_only: bool,
+    project: &Project<'_>,
+) -> Mount {
     let volume = VolumeOptions {
         labels: project.labels(),
         ..VolumeOptions::default()
@@ -303,7 +298,7 @@ fn volume(source: String, target: String, read_only: bool, project: &Project<'_>
 }
 
 /// The directory for files that containers only read. A program that writes to it gets an error.
-fn temporary(target: String) -> Mount {
+pub(crate) fn temporary(target: String) -> Mount {
     let tmpfs = TmpfsOptions {
         mode: Some(0o755),
         ..TmpfsOptions::default()

@@ -12,6 +12,7 @@ use crate::build::Build;
 use crate::definitions::{Definitions, Kind};
 use crate::documents::{self, Scope, Scopes};
 use crate::files::stored;
+use crate::homes::{self, Homes};
 use crate::item::Item;
 use crate::limits::MAX_SERVICES;
 use crate::message::{Errors, Log, Message, Position};
@@ -43,9 +44,9 @@ pub struct Stack {
     pub warnings: Vec<Message>,
     /// What becomes of paths, and what may work differently than under Compose.
     pub notes: Vec<Message>,
-    /// Volumes in which files of the user's machine are mounted. Each has the error for the case that the volume had no
-    /// such files before: they would hide data of the same name.
-    pub filled: BTreeMap<String, Message>,
+    /// Volumes that get files of the user's machine, with the subpath. Each has the error for the case that it had no
+    /// such files before: they would replace data of the same name.
+    pub filled: BTreeMap<(String, String), Message>,
 }
 
 /// A service of a stack.
@@ -77,6 +78,7 @@ pub(crate) struct Project<'a> {
     pub(crate) written: BTreeSet<String>,
     /// The names of the volumes that have none in the file.
     pub(crate) volumes: BTreeMap<Owner, String>,
+    pub(crate) homes: Homes,
     read: &'a ReadFile<'a>,
 }
 
@@ -89,6 +91,11 @@ impl Project<'_> {
     /// The name of a service in the cluster, where a dot separates it from the slot. Containers use the name in the file.
     pub(crate) fn service_name(&self, service: &str) -> String {
         self.full_name(service).replace('.', "-")
+    }
+
+    /// The directory of the first file.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.scopes.main.directory
     }
 
     /// The variables of the file that a value is from.
@@ -246,6 +253,7 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
         shipped: RefCell::default(),
         written: BTreeSet::new(),
         volumes: BTreeMap::new(),
+        homes: Homes::default(),
         read,
     };
     let services = active_services(&document, &mut project, &profiles)?;
@@ -256,6 +264,11 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
     if let Some(deployed) = deployed {
         project.volumes = volume_names::choose(&project, deployed);
     }
+    project.homes = homes::choose(
+        &services,
+        &project,
+        deployed.unwrap_or(&Deployed::default()),
+    );
     let stack = translate(&services, &project);
     Some(checked(stack, &services, &project))
 }

@@ -145,7 +145,7 @@ impl<'a> Claims<'a> {
         let is_active = project.services.get(service) == Some(&true);
         let owner = if written.is_local() {
             let path = project.client_path(&written.source, &item);
-            path.filter(|path| !is_active || is_volume(path, project))
+            path.filter(|path| !is_active || written.is_explicit || is_volume(path, project))
                 .map(Owner::Path)
         } else if written.kind() != MountKind::Volume {
             None

@@ -9,6 +9,7 @@
 mod files;
 mod hidden;
 mod images;
+mod notes;
 mod one_by_one;
 pub(super) mod outcome;
 
@@ -147,12 +148,7 @@ impl<'a> Changes<'a> {
             Put::new(spec, image.query, old)
         });
         let services = services.collect();
-        // At first, users look for the data in their own directories.
-        if args.plan.dry_run || existing.is_empty() {
-            for note in &stack.notes {
-                eprintln!("{note}");
-            }
-        }
+        notes::print(stack, &existing, &args.plan);
         if !args.prune {
             for old in pruned.drain(..) {
                 let name = old.spec.name;

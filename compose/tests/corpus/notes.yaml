@@ -9,5 +9,7 @@ services:
     image: app
     user: "1000"
     secrets: [{source: key, mode: 0400}, {source: key, target: own, uid: "1000", mode: 0400}]
+  option: {image: "traefik:3", command: --providers.docker.exposedbydefault=false}
+  unused: {image: "traefik:3", command: --providers.docker=false}
 secrets:
   key: {external: true}

@@ -1,4 +1,3 @@
-
 use super::*;
 use crate::example;
 use crate::table::Table;

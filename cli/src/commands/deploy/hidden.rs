@@ -1,7 +1,7 @@
-//! Data in volumes that files of the user's machine would hide.
+//! Data in volumes that files of the user's machine would replace.
 //!
 //! A directory without files becomes a volume. Later, `docker compose up` on the user's machine may have put a database
-//! into the directory. In the container, this file would hide the volume's file with the data.
+//! into the directory. In the container, this file would replace the volume's file with the data.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use swarmlet_core::model::{ContainerSpec, MountKind, ServiceSpec};
 /// The error for the first volume that gets files, and had none in a service that runs. `filled` are the volumes with
 /// files, each with its error.
 pub(super) fn error<'a>(
-    filled: &'a BTreeMap<String, Message>,
+    filled: &'a BTreeMap<(String, String), Message>,
     running: impl IntoIterator<Item = &'a ServiceSpec>,
 ) -> Option<&'a Message> {
     let mut containers = running.into_iter().flat_map(|spec| &spec.task.containers);
@@ -19,7 +19,8 @@ pub(super) fn error<'a>(
         let volumes = container.mounts.iter();
         let mut volumes = volumes.filter(|mount| mount.kind == MountKind::Volume);
         volumes.find_map(|volume| {
-            let error = filled.get(&volume.source)?;
+            let error =
+                filled.get(&(volume.source.clone(), volume.options.volume.subpath.clone()))?;
             (!has_files(container, &volume.target)).then_some(error)
         })
     })

@@ -1,0 +1,46 @@
+//! When a deployment prints the notes about its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarmlet_compose::Stack;
+use swarmlet_core::model::{ContainerSpec, Service};
+
+use crate::args::DryRunFlags;
+
+/// Prints the notes for a plan, and if a service is new or gets other mounts: users then look for the data in their own
+/// directories. `existing` are the running services by their names.
+pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &DryRunFlags) {
+    let (mut is_due, mut earlier) = (plan.dry_run, Vec::new());
+    for service in &stack.services {
+        let old = existing.get(&service.spec.name);
+        let old = old.and_then(|old| old.spec.task.container());
+        let (Some(old), Some(new)) = (old, service.spec.task.container()) else {
+            is_due = true;
+            continue;
+        };
+        if old.local.is_empty() && !new.local.is_empty() {
+            let has_same_mounts = places(old) == places(&new.without_local_paths());
+            is_due |= !has_same_mounts;
+            earlier.extend(has_same_mounts.then_some(service.spec.name.as_str()));
+        } else {
+            is_due |= places(old) != places(new);
+        }
+    }
+    for note in stack.notes.iter().filter(|_| is_due) {
+        eprintln!("{note}");
+    }
+    for name in earlier {
+        eprintln!(
+            "service {name} mounts its relative paths as version 0.1 did, until a deployment replaces its tasks"
+        );
+    }
+}
+
+/// The targets of the mounts and secrets, with their sources.
+fn places(container: &ContainerSpec) -> BTreeSet<(&str, &str)> {
+    let mounts = container.mounts.iter().map(|it| (&it.target, &it.source));
+    let secrets = container.secrets.iter().map(|it| (&it.target, &it.name));
+    let all = mounts.chain(secrets);
+    all.map(|(target, source)| (target.as_str(), source.as_str()))
+        .collect()
+}
