@@ -69,8 +69,12 @@ impl DockerRuntime {
         let client = self.client(CALL_DEADLINE)?;
         let call = client.inspect_container(id, None::<InspectContainerOptions>);
         let found = self.call(CALL_DEADLINE, call).await?.value()?;
-        let hostname = found.config.and_then(|config| config.hostname);
-        let hostname = hostname.ok_or_else(|| self.strange("a container without a host name"))?;
+        let config = found.config.unwrap_or_default();
+        let missing = || self.strange("a container without a host name");
+        let mut hostname = config.hostname.ok_or_else(missing)?;
+        if let Some(domain) = config.domainname.filter(|domain| !domain.is_empty()) {
+            hostname = format!("{hostname}.{domain}");
+        }
         let extra = found.host_config.and_then(|host| host.extra_hosts);
         let mut entries = Vec::new();
         for entry in extra.iter().flatten() {
@@ -158,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn the_host_name_begins_with_the_address_that_gets_published_ports() {
         let answer = serde_json::json!({
-            "Config": {"Hostname": "a.example"},
+            "Config": {"Hostname": "a", "Domainname": "example"},
             "HostConfig": {"ExtraHosts": ["six:::1", "here:host-gateway"]},
             "IPAM": {"Config": [{"Subnet": "172.17.0.0/16"}]},
         });
