@@ -265,16 +265,7 @@ impl<'a> Definition<'a> {
             }
         }
         if let Err(error) = spec.validate() {
-            let without = NetworkSpec {
-                subnet: None,
-                ..spec.clone()
-            };
-            let key = if without.validate().is_ok() {
-                "ipam"
-            } else {
-                "name"
-            };
-            let field = self.item.entry(key);
+            let field = self.item.entry("name");
             field.as_ref().unwrap_or(&self.item).error(error);
         }
         spec
@@ -311,6 +302,16 @@ fn network_options(spec: &mut NetworkSpec, options: &Item<'_>) {
     }
 }
 
+/// Files often choose a block that just fits their containers. Here, services and hosts need addresses too.
+fn subnet(spec: &mut NetworkSpec, entry: &Item<'_>) {
+    let was_valid = spec.validate().is_ok();
+    spec.subnet = entry.parsed(str::parse);
+    if was_valid && let Err(error) = spec.validate() {
+        entry.warn(format!("the cluster chooses another subnet: {error}"));
+        spec.subnet = None;
+    }
+}
+
 fn ipam(spec: &mut NetworkSpec, ipam: &Item<'_>) {
     for field in ipam.entries() {
         match field.name {
@@ -324,9 +325,9 @@ fn ipam(spec: &mut NetworkSpec, ipam: &Item<'_>) {
                             entry.ignore("networks of containers use IPv4");
                         }
                         "subnet" if spec.subnet.is_some() => {
-                            entry.error("a network has one subnet: remove the others");
+                            entry.ignore("a network has only one IPv4 subnet");
                         }
-                        "subnet" => spec.subnet = entry.parsed(str::parse),
+                        "subnet" => subnet(spec, &entry),
                         "gateway" | "ip_range" | "aux_addresses" => {
                             entry.ignore("swarmlet chooses the addresses in a subnet");
                         }

@@ -60,6 +60,7 @@ mod service;
 mod settings;
 mod sources;
 mod spelling;
+mod unsupported;
 mod values;
 mod variables;
 mod volume_names;

@@ -12,7 +12,7 @@ use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
     blame, build, deploy, environment, extensions, files, health, mounts, networks, options, order,
-    ports, settings,
+    ports, settings, unsupported,
 };
 
 /// The label of a service with its image, as in Docker.
@@ -66,50 +66,6 @@ const KEYS: [&str; 46] = [
     "develop",
     "expose",
     "pull_policy",
-];
-
-/// Keys that Compose knows and swarmlet refuses, with what to do instead.
-const REFUSED: [(&str, &str); 31] = [
-    ("annotations", "remove the key, or use labels"),
-    ("blkio_config", "remove the key"),
-    ("cgroup", "remove the key"),
-    ("cgroup_parent", "remove the key"),
-    ("cpu_count", "write cpus: NUMBER"),
-    ("cpu_percent", "write cpus: NUMBER"),
-    ("cpu_period", "write cpus: NUMBER"),
-    ("cpu_quota", "write cpus: NUMBER"),
-    ("cpu_rt_period", "remove the key"),
-    ("cpu_rt_runtime", "remove the key"),
-    ("cpu_shares", "write cpus: NUMBER"),
-    ("cpuset", "write cpus: NUMBER"),
-    ("credential_spec", "remove the key"),
-    ("device_cgroup_rules", "remove the key"),
-    ("external_links", "put both services into one network"),
-    ("isolation", "remove the key"),
-    ("label_file", "write the labels into labels"),
-    ("mac_address", "remove the key"),
-    ("mem_swappiness", "remove the key"),
-    (
-        "memswap_limit",
-        "remove the key; mem_limit limits the memory",
-    ),
-    ("models", "remove the key"),
-    ("oom_kill_disable", "remove the key"),
-    (
-        "post_start",
-        "start the command in the container's entrypoint",
-    ),
-    ("pre_stop", "handle the stop signal in the container"),
-    ("provider", "remove the key"),
-    ("storage_opt", "remove the key"),
-    ("use_api_socket", "mount /var/run/docker.sock"),
-    ("uts", "remove the key"),
-    (
-        "volume_driver",
-        "write the driver into the volume's definition",
-    ),
-    ("log_driver", "write logging: {driver: NAME}"),
-    ("log_opt", "write logging: {options: …}"),
 ];
 
 /// A service while its keys are read.
@@ -190,12 +146,8 @@ impl Draft<'_> {
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
             | "healthcheck" | "logging" | "volumes" | "volumes_from" => {}
             name => {
-                if options::read(field, self) {
-                    return;
-                }
-                match REFUSED.iter().find(|(refused, _)| *refused == name) {
-                    Some((_, advice)) => field.error(format!("{name} is not supported: {advice}")),
-                    None => settings::other_key(field, "", &KEYS),
+                if !options::read(field, self) && !unsupported::report(field) {
+                    settings::other_key(field, "", &KEYS);
                 }
             }
         }

@@ -1,3 +1,3 @@
 # Keys of Compose that swarmlet does not support, with what to do instead.
 services:
-  a: {image: web, external_links: [c], cpuset: "0", memswap_limit: 1g, mac_address: "02:42:ac:11:65:43"}
+  a: {image: web, external_links: [c], cgroup: host, mac_address: "02:42:ac:11:65:43"}

@@ -52,13 +52,17 @@ pub(super) fn faults(file: &str, compose: &str, swarmlet: &str, manual: &str) ->
         }
     }
     for text in comments(file, "warning") {
-        let starts = ["said warning: ", "said note: "];
-        if !starts.iter().any(|start| has_line(swarmlet, start, text)) {
+        // Notes have no prefix. An error about the same text would be no warning.
+        let mut lines = swarmlet
+            .lines()
+            .filter(|line| !line.starts_with("said Error"));
+        if !lines.any(|line| line.starts_with("said ") && line.contains(text)) {
             faults.push(format!("the deployment has no warning with {text:?}"));
         }
     }
     for text in comments(file, "manual") {
-        if !has_line(manual, "| ", text) {
+        let mut rows = manual.lines().filter(|line| line.starts_with("| "));
+        if !rows.any(|row| row.contains(text)) {
             faults.push(format!("the manual has no row with {text:?}"));
         }
     }
@@ -69,11 +73,6 @@ fn comments<'a>(file: &'a str, kind: &str) -> Vec<&'a str> {
     let start = format!("# {kind}: ");
     let lines = file.lines();
     lines.filter_map(|line| line.strip_prefix(&start)).collect()
-}
-
-fn has_line(lines: &str, start: &str, text: &str) -> bool {
-    let mut lines = lines.lines();
-    lines.any(|line| line.starts_with(start) && line.contains(text))
 }
 
 #[test]

@@ -1,0 +1,8 @@
+# Keys that only tune how containers share a host are warnings, and change nothing.
+services:
+  a:
+    image: web
+    cpu_shares: 90
+    cpuset: "0"
+    memswap_limit: 1g
+    blkio_config: {weight: 300}
