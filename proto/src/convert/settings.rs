@@ -19,7 +19,8 @@ record!(ContainerSettings {;
     workdir = workdir,
     stop_signal = stop_signal,
     stop_grace_period = stop_grace_period_ns,
-    unhealthy_action = unhealthy_action
+    unhealthy_action = unhealthy_action,
+    domainname = domainname
 });
 settings!(ContainerSettings);
 
@@ -89,6 +90,13 @@ settings!(UpdateConfig);
 
 /// The settings that were added after schema 1: each one's schema, and its paths from `Snapshot`.
 pub(super) const LATER: &[(u32, &[u32])] = &[
+    (2, &[4, 5, 8, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[4, 8, 8, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[5, 7, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[6, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[900, 12, 8, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[900, 16, 8, 1, 6, 190]), // ContainerSettings.domainname
+    (2, &[901, 3, 5, 2, 8, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[4, 5, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[4, 8, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[5, 7, 1, 30, 3, 6]), // CheckTiming.host

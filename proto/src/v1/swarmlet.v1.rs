@@ -112,6 +112,9 @@ pub struct ListedBackupSet {
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
+    /// Whether the backup of a marked volume has failed.
+    #[prost(bool, tag = "180")]
+    pub lacks_volumes: bool,
 }
 /// Generated client implementations.
 pub mod backup_schedules_client {
@@ -1084,6 +1087,8 @@ pub struct Operation {
     pub error: ::prost::alloc::string::String,
     #[prost(bool, tag = "13")]
     pub is_tidy: bool,
+    #[prost(bool, tag = "180")]
+    pub is_copied: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationStep {
@@ -3142,6 +3147,8 @@ pub struct ContainerSettings {
     pub stop_grace_period_ns: ::core::option::Option<u64>,
     #[prost(enumeration = "UnhealthyAction", optional, tag = "6")]
     pub unhealthy_action: ::core::option::Option<i32>,
+    #[prost(string, optional, tag = "190")]
+    pub domainname: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EngineSettings {
@@ -3984,6 +3991,8 @@ pub struct ContainerSpec {
     pub secrets: ::prost::alloc::vec::Vec<FileReference>,
     #[prost(message, repeated, tag = "451")]
     pub configs: ::prost::alloc::vec::Vec<FileReference>,
+    #[prost(message, repeated, tag = "210")]
+    pub local: ::prost::alloc::vec::Vec<LocalPath>,
 }
 /// A check that the node's agent runs from outside the container.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4037,6 +4046,23 @@ pub struct Mount {
     pub read_only: bool,
     #[prost(message, optional, tag = "550")]
     pub options: ::core::option::Option<MountOptions>,
+}
+/// A file or a directory of the user's machine in a container. A file's content is the config with the same target.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LocalPath {
+    #[prost(string, tag = "1")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(enumeration = "LocalKind", tag = "2")]
+    pub kind: i32,
+    #[prost(uint32, tag = "3")]
+    pub uid: u32,
+    #[prost(uint32, tag = "4")]
+    pub gid: u32,
+    #[prost(uint32, tag = "5")]
+    pub mode: u32,
+    /// The mount that version 0.1.0 made at the target.
+    #[prost(message, optional, tag = "6")]
+    pub earlier: ::core::option::Option<Mount>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HealthCheck {
@@ -4509,6 +4535,9 @@ pub struct NetworkService {
     /// As in Listener. Absent in tables of earlier releases.
     #[prost(bool, optional, tag = "8")]
     pub expects_endpoint: ::core::option::Option<bool>,
+    /// Empty: the service is in no stack.
+    #[prost(string, tag = "190")]
+    pub stack: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkTask {
@@ -4522,6 +4551,18 @@ pub struct NetworkTask {
     pub listening: ::prost::alloc::vec::Vec<u32>,
     #[prost(enumeration = "NetworkTaskState", tag = "5")]
     pub state: i32,
+    /// Absent for a task with the defaults of version 0.1.0.
+    #[prost(message, optional, tag = "190")]
+    pub identity: ::core::option::Option<TaskIdentity>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskIdentity {
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    #[prost(string, repeated, tag = "2")]
+    pub host_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub awaits_health: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Https {
@@ -5096,6 +5137,41 @@ impl ConstraintOp {
             "CONSTRAINT_OP_UNSPECIFIED" => Some(Self::Unspecified),
             "CONSTRAINT_OP_EQUAL" => Some(Self::Equal),
             "CONSTRAINT_OP_NOT_EQUAL" => Some(Self::NotEqual),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LocalKind {
+    Unspecified = 0,
+    Directory = 1,
+    ReadOnly = 2,
+    Writable = 3,
+    Kept = 4,
+}
+impl LocalKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "LOCAL_KIND_UNSPECIFIED",
+            Self::Directory => "LOCAL_KIND_DIRECTORY",
+            Self::ReadOnly => "LOCAL_KIND_READ_ONLY",
+            Self::Writable => "LOCAL_KIND_WRITABLE",
+            Self::Kept => "LOCAL_KIND_KEPT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LOCAL_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "LOCAL_KIND_DIRECTORY" => Some(Self::Directory),
+            "LOCAL_KIND_READ_ONLY" => Some(Self::ReadOnly),
+            "LOCAL_KIND_WRITABLE" => Some(Self::Writable),
+            "LOCAL_KIND_KEPT" => Some(Self::Kept),
             _ => None,
         }
     }
@@ -6916,8 +6992,12 @@ pub struct LeaveRequest {
     #[prost(bool, tag = "1")]
     pub force: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LeaveResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaveResponse {
+    /// The local volumes of the tasks that the node had. Their data stays in its engine.
+    #[prost(string, repeated, tag = "180")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiagnoseRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10393,6 +10473,9 @@ pub struct ListVolumesResponse {
     /// What the nodes have reported; only if all volumes are listed.
     #[prost(message, repeated, tag = "100")]
     pub node_volumes: ::prost::alloc::vec::Vec<NodeVolumes>,
+    /// The backups, restores and moves that have not ended.
+    #[prost(message, repeated, tag = "180")]
+    pub operations: ::prost::alloc::vec::Vec<Operation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeRequest {
