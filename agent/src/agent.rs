@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::blobs::Blobs;
 use crate::bulk::Carrier;
 use crate::connection::Connection;
 use crate::connector::Connector;
@@ -111,6 +112,7 @@ impl AgentConfig {
         }
     }
 
+    /// Each call opens the store of blobs anew, so an agent calls this once.
     fn scope(&self) -> Scope {
         Scope {
             cluster: self.cluster.clone(),
@@ -120,6 +122,7 @@ impl AgentConfig {
             dir: self.data_dir.join("tasks"),
             files: plain_files::directory(&self.node),
             docker_socket: self.docker_socket.clone(),
+            blobs: Blobs::new(self.data_dir.join("blobs")),
         }
     }
 }
@@ -228,6 +231,8 @@ impl Agent {
         let managers = first_managers(kept.managers, &config);
         let suggested = watch::Sender::new(config.managers.clone());
         let (connection, connected) = watch::channel(Connection::default());
+        let scope = config.scope();
+        scope.blobs.connect(identities.clone(), connected.clone());
         let (to_watcher, told_of_cluster) = watch::channel(Told::default());
         let (watcher, views) = Watcher::new(
             config.place(),
@@ -238,7 +243,7 @@ impl Agent {
             managers.clone(),
         );
         let (worker, handle, told) = Worker::new(
-            config.scope(),
+            scope.clone(),
             runtime.clone(),
             network.clone(),
             store.clone(),
@@ -252,7 +257,7 @@ impl Agent {
         let router = config.router(&store, (vault, table.borrow().clone()), sink, &handle);
         let stop = CancellationToken::new();
         let farewell = Farewell::default();
-        let (publisher, executor, carrier) = streams(&identities, &runtime, &config.scope(), &stop);
+        let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &stop);
         let session = Session {
             agent: random(),
             publisher,
@@ -289,7 +294,7 @@ impl Agent {
             host: network,
             worker: handle.clone(),
             runtime: runtime.clone(),
-            scope: config.scope(),
+            scope: scope.clone(),
         };
         parts.spawn(connector.run(table.clone(), stop.clone()));
         parts.spawn(router.run(table, to_session, stop.clone()));
@@ -301,7 +306,7 @@ impl Agent {
         Ok(Self {
             worker: handle,
             runtime,
-            scope: config.scope(),
+            scope,
             store,
             suggested,
             connected,
@@ -340,6 +345,15 @@ impl Agent {
         let tasks = load(self.store.clone()).await.tasks;
         let wanted = tasks.iter().filter(|task| task.is_member());
         wanted.flat_map(|task| task.volumes()).collect()
+    }
+
+    /// Has the blobs that only this node holds copied to other nodes, before it leaves. Returns the number of those that
+    /// have no other copy yet.
+    ///
+    /// # Errors
+    /// No manager answers.
+    pub async fn hand_over_blobs(&self) -> Result<u32, tonic::Status> {
+        self.scope.blobs.hand_over().await
     }
 
     /// Stops the agent. Its tasks continue to run.
@@ -397,7 +411,11 @@ async fn open_files(
         StoreError::new(&config.data_dir, std::io::Error::other(error))
     };
     let (vault, contents) = opened.map_err(failed)??;
-    let files = Files::new(vault.clone(), contents, config.scope().files);
+    let files = Files::new(
+        vault.clone(),
+        contents,
+        plain_files::directory(&config.node),
+    );
     Ok((vault, files))
 }
 

@@ -10,6 +10,7 @@
 
 mod agent;
 mod alarm;
+pub mod blobs;
 mod bound;
 mod bulk;
 mod calls;

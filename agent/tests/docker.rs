@@ -70,6 +70,7 @@ fn setup(node: u128) -> Setup {
             dir: directory.path().into(),
             files: None,
             docker_socket: "docker.sock".into(),
+            blobs: swarmlet_agent::blobs::Blobs::new(directory.path().join("blobs")),
         },
         _directory: directory,
     }

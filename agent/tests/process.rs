@@ -46,6 +46,7 @@ impl Setup {
             dir: dir.path().join("tasks"),
             files: Some(dir.path().join("files")),
             docker_socket: "docker.sock".into(),
+            blobs: swarmlet_agent::blobs::Blobs::new(dir.path().join("blobs")),
         };
         Self {
             dir,

@@ -126,6 +126,17 @@ impl Client {
         Self { channel }
     }
 
+    /// Client for requests about stored images.
+    pub(crate) fn images(&self) -> swarmlet_proto::v1::images_client::ImagesClient<Channel> {
+        swarmlet_proto::v1::images_client::ImagesClient::new(self.channel())
+            .max_decoding_message_size(ANSWER_LIMIT_BYTES)
+    }
+
+    /// The connection, for [`swarmlet_proto::blobs`].
+    pub(crate) fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
     /// Client for requests about this machine.
     pub(crate) fn local(&self) -> LocalClient<Channel> {
         LocalClient::new(self.channel.clone())

@@ -218,6 +218,9 @@ pub enum Command {
         id: FileId,
     },
 
+    /// Changes the stored images or the holders of their blobs.
+    ChangeImages(Box<crate::model::ImageChange>),
+
     /// Records how the volumes of a node have changed.
     ReportVolumes(Box<VolumeReport>),
     /// Makes a copy of a volume the one that tasks use.

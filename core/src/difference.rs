@@ -197,6 +197,8 @@ fn container(found: &mut Found, old: &ContainerSpec, new: &ContainerSpec) {
         engine,
         platforms,
         registry_auth,
+        // The image has its digest.
+        stored_image: _,
     } = old;
     found.value("image", image, &new.image, text);
     found.value("platforms of the image", platforms, &new.platforms, |all| {

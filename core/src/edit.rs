@@ -380,6 +380,7 @@ fn set_image(container: &mut ContainerSpec, image: &str) {
     let before = container.clone();
     image.clone_into(&mut container.image);
     container.platforms.clear();
+    container.stored_image = None;
     if !container.shares_registry(&before) {
         container.registry_auth = None;
     }

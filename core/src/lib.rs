@@ -46,6 +46,7 @@
 //!   was given up runs again.
 //! - [`decision`] connects a decider's command with the reason for it.
 //! - [`recovery`] defines the state of a cluster that lost most of its managers.
+//! - [`images`] decides where the blobs of stored images are kept, and for how long.
 //! - [`restore`] returns a cluster to a backup.
 //! - [`events`] tells people what happened, and why; [`leader`] records who leads.
 //! - [`logs`] decides which logs to read, and in which order; [`exec`] in which task a user's command runs.
@@ -82,6 +83,7 @@ pub mod evacuation;
 pub mod events;
 pub mod exec;
 pub mod files;
+pub mod images;
 pub mod invariants;
 pub mod leader;
 pub mod liveness;

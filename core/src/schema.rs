@@ -133,6 +133,14 @@ pub const FEATURES: &[Feature] = &[
     },
     LOCAL_PATHS,
     RESTORES,
+    Feature {
+        name: "storing images in the cluster",
+        schema: 2,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => !spec.task.blobs().is_empty(),
+            _ => matches!(asked, Asked::Command(Command::ChangeImages(_))),
+        },
+    },
     FACTS,
     Feature {
         name: "a backup, restore or move of a volume",

@@ -1,6 +1,7 @@
 //! The replicated state: every object of the cluster, by identifier.
 
 mod deployments;
+mod images;
 mod load;
 mod mark;
 mod notifier;
@@ -36,6 +37,7 @@ pub struct State {
     pub(crate) nodes: BTreeMap<NodeId, Arc<Node>>,
     pub(crate) networks: BTreeMap<NetworkId, Arc<Network>>,
     pub(crate) files: BTreeMap<FileId, Arc<StoredFile>>,
+    pub(crate) image_store: Arc<images::ImageStore>,
     /// By name.
     pub(crate) volumes: BTreeMap<String, Arc<Volume>>,
     pub(crate) node_volumes: BTreeMap<NodeId, Arc<NodeVolumes>>,

@@ -144,6 +144,7 @@ async fn stop_tasks(layout: &Layout, record: &NodeRecord) -> Result<usize> {
         files: plain_files::directory(&identity.node),
         // No task starts.
         docker_socket: PathBuf::new(),
+        blobs: swarmlet_agent::blobs::Blobs::new(layout.agent().join("blobs")),
     };
     socket_relay::stop(&scope).context("cannot stop the relay of the Docker socket")?;
     let stopped = timeout(TASKS_DEADLINE, stop_all(runtime, scope)).await;

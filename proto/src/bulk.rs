@@ -148,8 +148,15 @@ impl Outlet {
     /// # Errors
     /// The connection was lost.
     pub async fn send(&self, message: &impl Message) -> io::Result<()> {
-        let encoded = Bytes::from(message.encode_to_vec());
-        self.frame(Kind::Message(encoded)).await
+        self.send_encoded(message.encode_to_vec()).await
+    }
+
+    /// Sends a message that is already encoded.
+    ///
+    /// # Errors
+    /// The connection was lost.
+    pub async fn send_encoded(&self, message: Vec<u8>) -> io::Result<()> {
+        self.frame(Kind::Message(message.into())).await
     }
 
     /// Sends a message only if that needs no waiting.

@@ -33,6 +33,7 @@ mod service;
 mod settings;
 mod shared;
 mod snapshot;
+mod stored_image;
 mod task;
 mod update;
 mod volume;

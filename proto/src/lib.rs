@@ -7,6 +7,7 @@
 //! - [`tls`] creates TLS configurations from an identity.
 //! - [`transport`] creates channels and servers from these configurations.
 //! - [`bulk`] carries large amounts of data over such a channel.
+//! - [`blobs`] has the format of the layers of stored images, and the client that pushes them.
 //! - [`bridge`] has what agents and relays must agree on about networks of containers.
 //! - [`expelled`] tells a node that it no longer belongs to the cluster.
 //! - [`durable`] replaces files atomically, for this crate and for those that store more on a node.
@@ -15,6 +16,7 @@
 //! This crate must not know what a call does: it contains no decisions, no state and no RPC implementations. It
 //! does not issue certificates either; the certificate authority of the managers does.
 
+pub mod blobs;
 pub mod bridge;
 pub mod bulk;
 pub mod clock;

@@ -49,6 +49,7 @@ const fn variants() -> usize {
             | Command::LabelFile { .. }
             | Command::RemoveFile { .. }
             | Command::RetireFile { .. }
+            | Command::ChangeImages(_)
             | Command::ReportVolumes(_)
             | Command::UseVolume(_)
             | Command::RemoveVolumeCopy(_)
@@ -88,7 +89,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    59
+    60
 }
 
 #[test]
@@ -148,6 +149,12 @@ proptest! {
         staged in arbitrary::deployment::staged(),
     ) {
         let state = State::default().with_deployments(vec![deployment], vec![staged]);
+        prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
+    }
+
+    #[test]
+    fn images_read_back(image in arbitrary::stored_image::image(), blob in arbitrary::stored_image::blob()) {
+        let state = State::default().with_images(vec![image], vec![blob]);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)).unwrap(), state);
     }
 

@@ -11,6 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use prost::Message;
 use swarmlet_proto::bulk::{self, Link};
 use swarmlet_proto::transport::{IdentityStore, bulk_channel};
 use swarmlet_proto::v1;
@@ -81,13 +82,18 @@ impl Carrier {
         while let Ok(request) = link.input.message::<v1::BulkRequest>().await {
             let reply = match request.kind {
                 Some(v1::bulk_request::Kind::Volume(request)) => {
-                    volumes.answer(request, &mut link).await
+                    let reply = volumes.answer(request, &mut link).await;
+                    reply.map(|reply| reply.encode_to_vec())
+                }
+                Some(v1::bulk_request::Kind::Blob(request)) => {
+                    let reply = self.scope.blobs.answer(request, &mut link).await;
+                    reply.map(|reply| reply.encode_to_vec())
                 }
                 None => Err(too_old()),
             };
             match reply {
                 // After a body, the manager may not wait for the reply.
-                Ok(reply) => drop(link.output.send(&reply).await),
+                Ok(reply) => drop(link.output.send_encoded(reply).await),
                 Err(error) => {
                     link.output.fail(error.to_string()).await;
                     link.input.drain().await;

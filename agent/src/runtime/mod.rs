@@ -234,6 +234,8 @@ pub struct Scope {
     pub files: Option<PathBuf>,
     /// The daemon's socket for Docker's API.
     pub docker_socket: PathBuf,
+    /// The node's store of layers and directories.
+    pub blobs: crate::blobs::Blobs,
 }
 
 /// An engine's description of itself.

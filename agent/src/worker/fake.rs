@@ -79,6 +79,7 @@ pub(crate) fn scope(dir: impl Into<PathBuf>) -> Scope {
         advertise: "127.0.0.1".parse().unwrap(),
         files: Some(dir.join("files")),
         docker_socket: "docker.sock".into(),
+        blobs: crate::blobs::Blobs::new(dir.join("blobs")),
         dir,
     }
 }

@@ -18,6 +18,7 @@ mod deployment;
 mod failure;
 mod file;
 mod format_1;
+mod image;
 mod network;
 mod node;
 mod notifier;
@@ -137,6 +138,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
         } => file::label(state, change, id, *expected, labels),
         Command::RemoveFile { id } => file::remove(state, id),
         Command::RetireFile { id } => file::retire(state, change, id),
+        Command::ChangeImages(what) => image::change(state, change, what),
         Command::ReportVolumes(report) => volume_report::report(state, change, report),
         Command::UseVolume(copy) => operation::check_free(state, &copy.name)
             .and_then(|()| volume_report::choose(state, change, copy)),

@@ -23,6 +23,9 @@ pub enum Rejection {
     /// The service does not exist, or it is being removed.
     #[error("service {0} not found")]
     ServiceNotFound(ServiceId),
+    /// An image has a blob without a holder.
+    #[error("the cluster does not have blob {} of the image: push the image again", .0.short())]
+    BlobMissing(crate::model::Digest),
     /// The task does not exist.
     #[error("task {0} not found")]
     TaskNotFound(TaskId),
@@ -422,6 +425,7 @@ impl Rejection {
             | Self::FileInUse { .. }
             | Self::FileRemoved { .. }
             | Self::FilesFull(_)
+            | Self::BlobMissing(_)
             | Self::DefaultNetwork
             | Self::VolumeInUse { .. }
             | Self::VolumeBusy { .. }

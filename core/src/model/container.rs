@@ -136,6 +136,10 @@ pub struct ContainerSpec {
     /// the registry was not queried, or did not know.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<Platform>,
+    /// The blobs of `image` if the cluster stores it; nodes then never ask a registry. The leader sets this, and `image`
+    /// is then the [reference](super::StoredImage::reference) of that version.
+    #[serde(skip)]
+    pub stored_image: Option<super::ImageContent>,
     /// Registry credentials for `image`, used by every node that pulls it.
     #[serde(skip)]
     pub registry_auth: Option<RegistryAuth>,

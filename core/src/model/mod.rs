@@ -48,6 +48,7 @@ mod setting_places;
 pub mod settings;
 mod shared;
 mod signal;
+mod stored_image;
 mod task;
 mod template;
 mod text;
@@ -121,6 +122,9 @@ pub use settings::{
 };
 pub use shared::Shared;
 pub use signal::signal_number;
+pub use stored_image::{
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, StoredImage,
+};
 pub use task::{ContainerStatus, Draining, RestartHistory, Task, TaskPort, TaskState, TaskStatus};
 pub use template::{InvalidTemplate, Part, Placeholder, template};
 pub use text::{cut, printable, printable_lines};

@@ -150,10 +150,12 @@ impl ContainerSpec {
             engine,
             platforms,
             registry_auth,
+            stored_image,
         } = self;
         (image, entrypoint, args, env) == (&other.image, &other.entrypoint, &other.args, &other.env)
             && (labels, mounts, health) == (&other.labels, &other.mounts, &other.health)
             && (secrets, configs, local) == (&other.secrets, &other.configs, &other.local)
+            && *stored_image == other.stored_image
             && (platforms, registry_auth) == (&other.platforms, &other.registry_auth)
             && settings.in_effect() == other.settings.in_effect()
             && (*engine == other.engine || engine.in_effect() == other.engine.in_effect())

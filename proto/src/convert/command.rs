@@ -116,6 +116,7 @@ impl From<&Command> for v1::Command {
                 id: id.to_string(),
                 spec: Some(spec.into()),
             }),
+            Command::ChangeImages(what) => Kind::ChangeImages(what.as_ref().into()),
             Command::PutNotifier(new) => Kind::PutNotifier(new.as_ref().into()),
             Command::SetBackupSchedule { expected, schedule } => {
                 Kind::SetBackupSchedule(v1::SetBackupSchedule {
@@ -360,6 +361,7 @@ impl TryFrom<Kind> for Command {
                 id: id("id", &m.id, NetworkId::parse)?,
                 spec: required("spec", m.spec)?,
             },
+            Kind::ChangeImages(m) => Self::ChangeImages(Box::new(m.try_into()?)),
             Kind::PutNotifier(m) => Self::PutNotifier(Box::new(m.try_into()?)),
             Kind::SetBackupSchedule(m) => Self::SetBackupSchedule {
                 expected: Version(m.expected),

@@ -39,6 +39,13 @@ const LATER: &[(u32, &Path)] = &[
     // cluster.is_backup_key_shown and returning
     (2, &[2, 150]),
     (2, &[2, 151]),
+    // images, blobs, and `stored_image` of the containers of services and tasks
+    (2, &[230]),
+    (2, &[231]),
+    (2, &[4, 5, 8, 1, 230]),
+    (2, &[4, 8, 8, 1, 230]),
+    (2, &[5, 7, 1, 230]),
+    (2, &[6, 1, 230]),
     // operations
     (2, &[140]),
     // networks.spec.mtu

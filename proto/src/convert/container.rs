@@ -45,6 +45,7 @@ record!(ContainerSpec {
     check,
     settings,
     platforms,
+    stored_image,
     engine,
     local,
     secrets,

@@ -2,8 +2,8 @@
 
 use prost::Message;
 use swarmlet_core::model::{
-    Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Operation, Service, Staged,
-    StoredFile, Task, Timestamp, Version, Volume,
+    Blob, Certificate, Cluster, Deployment, Network, Node, NodeVolumes, Operation, Service, Staged,
+    StoredFile, StoredImage, Task, Timestamp, Version, Volume,
 };
 use swarmlet_core::state::State;
 
@@ -23,6 +23,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         nodes: state.nodes().map(Into::into).collect(),
         networks: state.networks().map(Into::into).collect(),
         files: state.files().map(Into::into).collect(),
+        images: state.images().map(Into::into).collect(),
+        blobs: state.blobs().map(Into::into).collect(),
         volumes: state.volumes().map(Into::into).collect(),
         node_volumes: state.all_node_volumes().map(Into::into).collect(),
         operations: state.operations().map(Into::into).collect(),
@@ -88,6 +90,11 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State> {
     let operations: Vec<Operation> = list("operations", snapshot.operations)?;
     sorted("operations", operations.iter().map(|one| &one.id))?;
     let state = state.with_operations(operations);
+    let images: Vec<StoredImage> = list("images", snapshot.images)?;
+    let blobs: Vec<Blob> = list("blobs", snapshot.blobs)?;
+    sorted("images", images.iter().map(StoredImage::reference))?;
+    sorted("blobs", blobs.iter().map(|one| one.digest))?;
+    let state = state.with_images(images, blobs);
     let account = optional("acme_account", snapshot.acme_account)?;
     let state = state.with_certificates(account, certificates);
     let state = state.with_deployments(deployments, staged);

@@ -13,6 +13,7 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
     let mut all = cluster_commands();
     all.extend(node_commands());
     all.extend(restoration::commands());
+    all.push(stored_image::command());
     all.extend(volume_commands());
     all.extend(service_commands());
     all.push(backup_schedule::command());

@@ -14,6 +14,7 @@ pub(crate) mod notifier;
 mod operation;
 mod restoration;
 mod spec;
+pub(crate) mod stored_image;
 mod table;
 
 use std::net::{IpAddr, SocketAddr};

@@ -68,8 +68,8 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
         vec(platform(), 0..3),
         engine_options(),
     );
-    (first, second)
-        .prop_map(|(first, second)| {
+    (first, second, option::of(stored_image::content()))
+        .prop_map(|(first, second, stored_image)| {
             let (image, entrypoint, args, env, labels) = first;
             let (files, health, registry_auth, check, settings, platforms, engine) = second;
             let (mounts, secrets, configs, local) = files;
@@ -85,6 +85,7 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
                 local,
                 health,
                 registry_auth,
+                stored_image,
                 check,
                 settings,
                 platforms,

@@ -1,0 +1,130 @@
+//! The command about stored images and blobs.
+
+use std::sync::Arc;
+
+use super::{Change, Outcome, Rejection};
+use crate::changed::Changed;
+use crate::model::{Blob, Digest, ImageChange, ImageContent, StoredImage, Timestamp};
+use crate::state::State;
+
+pub(super) fn change(state: &mut State, change: Change, what: &ImageChange) -> Outcome {
+    let at = change.at;
+    let has_changed = match what {
+        ImageChange::Put { name, content } => put(state, at, name, content)?,
+        ImageChange::MarkUsed(reference) => edit_image(state, reference, |it| it.was_used = true),
+        ImageChange::Untag(reference) => untag(state, at, reference),
+        ImageChange::Forget(reference) => {
+            let image = state.image(reference);
+            let is_free = image.is_some_and(|it| it.replaced_at.is_some())
+                && !state.pinned_images().contains(reference.as_str());
+            if is_free {
+                let store = Arc::make_mut(&mut state.image_store);
+                store.images.remove(reference);
+            }
+            is_free
+        }
+        ImageChange::AddCopy(copy) => {
+            if state.node(&copy.node).is_none() {
+                return Err(Rejection::NodeNotFound(copy.node.clone()));
+            }
+            edit_blob(state, copy.digest, |blob| {
+                if let Err(position) = blob.holders.binary_search(&copy.node) {
+                    blob.holders.insert(position, copy.node.clone());
+                    blob.bytes = copy.bytes;
+                }
+            })
+        }
+        ImageChange::DropCopy { digest, node } => {
+            edit_blob(state, *digest, |blob| blob.holders.retain(|it| it != node))
+        }
+        ImageChange::Lease { digests, until } => {
+            let mut has_changed = false;
+            for digest in digests {
+                has_changed |= edit_blob(state, *digest, |blob| blob.leased_until = *until);
+            }
+            has_changed
+        }
+        ImageChange::ForgetBlobs(digests) => forget_blobs(state, at, digests),
+    };
+    Ok(Vec::from_iter(has_changed.then_some(Changed::Cluster)))
+}
+
+fn put(
+    state: &mut State,
+    at: Timestamp,
+    name: &str,
+    content: &ImageContent,
+) -> Result<bool, Rejection> {
+    let is_missing = |digest: &Digest| state.blob(digest).is_none_or(|it| it.holders.is_empty());
+    if let Some(digest) = content.blobs().find(is_missing) {
+        return Err(Rejection::BlobMissing(digest));
+    }
+    let current = state.image_named(name);
+    if current.is_some_and(|it| it.content == *content) {
+        return Ok(false);
+    }
+    if let Some(reference) = current.map(StoredImage::reference) {
+        untag(state, at, &reference);
+    }
+    let image = StoredImage {
+        name: name.to_owned(),
+        content: content.clone(),
+        pushed_at: at,
+        replaced_at: None,
+        was_used: false,
+    };
+    let store = Arc::make_mut(&mut state.image_store);
+    store.images.insert(image.reference(), Arc::new(image));
+    Ok(true)
+}
+
+fn untag(state: &mut State, at: Timestamp, reference: &str) -> bool {
+    edit_image(state, reference, |image| {
+        image.replaced_at = image.replaced_at.or(Some(at));
+    })
+}
+
+fn forget_blobs(state: &mut State, at: Timestamp, digests: &[Digest]) -> bool {
+    let needed = state.needed_blobs();
+    let mut has_changed = false;
+    for digest in digests.iter().filter(|digest| !needed.contains(*digest)) {
+        if state.blob(digest).is_some_and(|it| it.leased_until <= at) {
+            Arc::make_mut(&mut state.image_store).blobs.remove(digest);
+            has_changed = true;
+        }
+    }
+    has_changed
+}
+
+/// Returns whether the image exists and has changed.
+fn edit_image(state: &mut State, reference: &str, edit: impl FnOnce(&mut StoredImage)) -> bool {
+    let Some(before) = state.image(reference) else {
+        return false;
+    };
+    let mut image = before.clone();
+    edit(&mut image);
+    let has_changed = image != *before;
+    if has_changed {
+        let store = Arc::make_mut(&mut state.image_store);
+        store.images.insert(reference.to_owned(), Arc::new(image));
+    }
+    has_changed
+}
+
+/// Returns whether the blob has changed. An unknown blob starts without holder and lease.
+fn edit_blob(state: &mut State, digest: Digest, edit: impl FnOnce(&mut Blob)) -> bool {
+    let before = state.blob(&digest).cloned().unwrap_or(Blob {
+        digest,
+        bytes: 0,
+        holders: Vec::new(),
+        leased_until: Timestamp(0),
+    });
+    let mut blob = before.clone();
+    edit(&mut blob);
+    let has_changed = blob != before;
+    if has_changed {
+        let store = Arc::make_mut(&mut state.image_store);
+        store.blobs.insert(digest, Arc::new(blob));
+    }
+    has_changed
+}

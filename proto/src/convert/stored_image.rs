@@ -1,0 +1,88 @@
+//! Converts stored images and blobs.
+
+use swarmlet_core::model::{
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, StoredImage, Timestamp,
+};
+
+use super::Malformed;
+use super::field::{Field, Result, id, malformed, nested, record};
+use crate::v1;
+use crate::v1::image_change::Kind;
+
+record!(ImageContent { variants });
+record!(ImageVariant {
+    platform,
+    config,
+    layers
+});
+record!(StoredImage {
+    name, content, was_used; pushed_at = pushed_at_ms, replaced_at = replaced_at_ms
+});
+record!(Blob { digest, bytes, holders; leased_until = leased_until_ms });
+record!(BlobCopy { digest, bytes; node = node_id });
+nested!(ImageContent, ImageVariant);
+
+impl Field<String> for Digest {
+    fn encode(&self) -> String {
+        self.to_string()
+    }
+
+    fn decode(field: &str, value: String) -> Result<Self> {
+        id(field, &value, str::parse::<Self>)
+    }
+}
+
+impl From<&ImageChange> for v1::ImageChange {
+    fn from(change: &ImageChange) -> Self {
+        let kind = match change {
+            ImageChange::Put { name, content } => Kind::Put(v1::NamedImage {
+                name: name.clone(),
+                content: Some(content.into()),
+            }),
+            ImageChange::MarkUsed(reference) => Kind::MarkUsed(reference.clone()),
+            ImageChange::Untag(reference) => Kind::Untag(reference.clone()),
+            ImageChange::Forget(reference) => Kind::Forget(reference.clone()),
+            ImageChange::AddCopy(copy) => Kind::AddCopy(copy.into()),
+            ImageChange::DropCopy { digest, node } => Kind::DropCopy(v1::BlobCopy {
+                digest: digest.to_string(),
+                bytes: 0,
+                node_id: node.to_string(),
+            }),
+            ImageChange::Lease { digests, until } => Kind::Lease(v1::BlobLease {
+                digests: Field::encode(digests),
+                until_ms: until.0,
+            }),
+            ImageChange::ForgetBlobs(digests) => Kind::ForgetBlobs(v1::BlobNames {
+                digests: Field::encode(digests),
+            }),
+        };
+        Self { kind: Some(kind) }
+    }
+}
+
+impl TryFrom<v1::ImageChange> for ImageChange {
+    type Error = Malformed;
+
+    fn try_from(message: v1::ImageChange) -> Result<Self> {
+        let kind = message.kind.ok_or_else(|| malformed("kind", "missing"))?;
+        Ok(match kind {
+            Kind::Put(put) => Self::Put {
+                name: put.name,
+                content: Field::decode("content", put.content)?,
+            },
+            Kind::MarkUsed(reference) => Self::MarkUsed(reference),
+            Kind::Untag(reference) => Self::Untag(reference),
+            Kind::Forget(reference) => Self::Forget(reference),
+            Kind::AddCopy(copy) => Self::AddCopy(copy.try_into()?),
+            Kind::DropCopy(copy) => {
+                let BlobCopy { digest, node, .. } = BlobCopy::try_from(copy)?;
+                Self::DropCopy { digest, node }
+            }
+            Kind::Lease(lease) => Self::Lease {
+                digests: Field::decode("digests", lease.digests)?,
+                until: Timestamp(lease.until_ms),
+            },
+            Kind::ForgetBlobs(names) => Self::ForgetBlobs(Field::decode("digests", names.digests)?),
+        })
+    }
+}
