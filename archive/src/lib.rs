@@ -1,8 +1,9 @@
 //! The formats in which data leaves a node: [`tree`] turns a directory into a tar stream and back, and [`sealed`]
-//! compresses and encrypts any stream as a backup.
+//! compresses and encrypts any stream as a backup. [`content`] packs a directory of a Compose file.
 //!
 //! Everything here blocks, so async callers use `spawn_blocking`. The crate knows nothing about clusters or engines.
 
+pub mod content;
 pub mod sealed;
 #[cfg(target_os = "linux")]
 pub mod tree;
