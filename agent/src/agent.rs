@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::blobs::Blobs;
 use crate::bulk::Carrier;
+use crate::cleaner::Cleaner;
 use crate::connection::Connection;
 use crate::connector::Connector;
 use crate::description::{GenericResources, NodeFacts};
@@ -258,6 +259,7 @@ impl Agent {
         let stop = CancellationToken::new();
         let farewell = Farewell::default();
         let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &stop);
+        let cleaner = Cleaner::new(&runtime, &scope, &identities, &connected);
         let session = Session {
             agent: random(),
             publisher,
@@ -300,6 +302,7 @@ impl Agent {
         parts.spawn(router.run(table, to_session, stop.clone()));
         parts.spawn(session.run(stop.clone()));
         parts.spawn(watcher.run(stop.clone()));
+        parts.spawn(cleaner.run(stop.clone()));
         if let Some(listener) = probe {
             parts.spawn(diagnosis::answer(listener, stop.clone()));
         }

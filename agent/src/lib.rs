@@ -16,6 +16,7 @@ mod bulk;
 mod calls;
 mod cause;
 mod check;
+mod cleaner;
 mod connection;
 mod connector;
 mod copier;

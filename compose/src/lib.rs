@@ -42,6 +42,7 @@ mod gpus;
 mod health;
 mod homes;
 mod item;
+mod large_paths;
 mod limits;
 mod local_mounts;
 mod merge;
@@ -67,6 +68,7 @@ mod volume_names;
 mod yaml;
 
 pub use build::{Build, BuildContext, BuildSecret};
+pub use large_paths::LargePath;
 pub use message::{Errors, Message, Position};
 pub use paths::{Access, Found};
 pub use project::{Service, Stack, check, name, stack, stack_in};

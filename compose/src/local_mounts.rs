@@ -129,7 +129,7 @@ impl Local<'_> {
     }
 
     /// Whether the container has another mount at or above a path within this one.
-    fn is_covered(&self, way: &str) -> bool {
+    pub(crate) fn is_covered(&self, way: &str) -> bool {
         let ends = way
             .match_indices('/')
             .map(|(end, _)| end)

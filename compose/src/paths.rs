@@ -16,6 +16,7 @@ use swarmlet_core::model::{
 };
 
 use crate::item::Item;
+use crate::large_paths::{self, LargePath};
 use crate::local_mounts::{Entry, Local};
 use crate::message::Message;
 use crate::project::Project;
@@ -34,11 +35,14 @@ const MAX_VISITS: usize = 1_000;
 /// The same for all mounts of a stack together.
 const MAX_ALL_VISITS: usize = 20_000;
 
+/// The errors of a search that has reached one of these limits.
+const TOO_LARGE: [io::ErrorKind; 2] = [io::ErrorKind::FileTooLarge, io::ErrorKind::QuotaExceeded];
+
 /// The maximum length of a name in the cluster.
 const MAX_NAME: usize = 64;
 
 /// Entries of directories that are for other programs. Most of them only keep an empty directory in a repository.
-const LEFT_OUT: [&str; 5] = [".git", ".gitignore", ".gitkeep", ".keep", ".DS_Store"];
+pub(crate) const LEFT_OUT: [&str; 5] = [".git", ".gitignore", ".gitkeep", ".keep", ".DS_Store"];
 
 /// What is at a path of the user's machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,6 +103,7 @@ pub(crate) struct Shipped {
     pub(crate) files: BTreeMap<String, FileSpec>,
     /// See [`Stack::filled`](crate::Stack::filled).
     pub(crate) filled: BTreeMap<(String, String), Message>,
+    pub(crate) large: Vec<LargePath>,
     names: BTreeMap<String, String>,
     bytes: usize,
     visits: usize,
@@ -124,6 +129,7 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
         taken,
         limit,
         entries: RefCell::default(),
+        added: RefCell::default(),
     };
     let found = search.collect(path, target.trim_end_matches('/'), &mut files);
     let looks_like_file = has_extension(path) && has_extension(target) && !target.ends_with('/');
@@ -140,6 +146,10 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
             }
             search.note(target.trim_end_matches('/'), true, None);
             true
+        }
+        Err(error) if TOO_LARGE.contains(&error.kind()) => {
+            search.undo();
+            return large_paths::mount(local, draft);
         }
         Err(error) => return item.error(refusal(path, &error)),
     };
@@ -173,15 +183,6 @@ fn refusal(path: &str, error: &io::Error) -> String {
                 "{path} does not exist: create it, or correct the path. For an empty directory, end the target with /"
             )
         }
-        io::ErrorKind::FileTooLarge => format!(
-            "{path} is too large to travel with the stack (at most {} KiB and {MAX_FILES} files): build it into the \
-             image, or copy it to the hosts and write its absolute path there",
-            MAX_BYTES >> 10
-        ),
-        io::ErrorKind::QuotaExceeded => format!(
-            "{path} has too many entries to travel with the stack (at most {MAX_VISITS} files, directories and links, \
-             and {MAX_ALL_VISITS} in all mounts): build it into the image, or mount a smaller directory"
-        ),
         _ => format!("cannot read {path}: {error}"),
     }
 }
@@ -195,9 +196,20 @@ struct Search<'a> {
     limit: usize,
     /// What was found, each directory before its contents.
     entries: RefCell<Vec<Entry>>,
+    /// The paths of the files that no earlier mount has.
+    added: RefCell<Vec<String>>,
 }
 
 impl Search<'_> {
+    /// Takes the files that were found out of the stack again.
+    fn undo(&self) {
+        let mut shipped = self.project.shipped.borrow_mut();
+        for path in self.added.take() {
+            let file = shipped.files.remove(&path);
+            shipped.bytes -= file.map_or(0, |file| file.content.0.len());
+        }
+    }
+
     fn note(&self, target: &str, is_directory: bool, access: Option<Access>) {
         self.entries.borrow_mut().push(Entry {
             target: target.to_owned(),
@@ -233,6 +245,9 @@ impl Search<'_> {
                     return Err(io::ErrorKind::FileTooLarge.into());
                 }
                 shipped.bytes = bytes;
+                self.added
+                    .borrow_mut()
+                    .extend(is_new.then(|| path.to_owned()));
                 let file = FileSpec {
                     name: name.clone(),
                     labels: self.project.labels(),

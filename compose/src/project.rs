@@ -14,6 +14,7 @@ use crate::documents::{self, Scope, Scopes};
 use crate::files::stored;
 use crate::homes::{self, Homes};
 use crate::item::Item;
+use crate::large_paths::LargePath;
 use crate::limits::MAX_SERVICES;
 use crate::message::{Errors, Log, Message, Position};
 use crate::paths::{Found, Shipped, clean};
@@ -47,6 +48,8 @@ pub struct Stack {
     /// Volumes that get files of the user's machine, with the subpath. Each has the error for the case that it had no
     /// such files before: they would replace data of the same name.
     pub filled: BTreeMap<(String, String), Message>,
+    /// The paths that the caller must pack and send.
+    pub large: Vec<LargePath>,
 }
 
 /// A service of a stack.
@@ -351,6 +354,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> Stack {
         warnings: Vec::new(),
         notes: Vec::new(),
         filled: shipped.filled,
+        large: shipped.large,
     }
 }
 

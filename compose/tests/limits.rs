@@ -116,9 +116,9 @@ fn files_cannot_grow_without_end() {
     refused("include: [compose.yaml]", "", "leads back to itself");
     refused("include: [1.yaml]", "", "more than 200 files");
     refused(
-        "services: {a: {image: i, volumes: ['./links:/l:ro']}}",
+        "services: {a: {image: i, volumes: ['./links:/l']}}",
         "",
-        "too many entries",
+        "too large to travel",
     );
 }
 

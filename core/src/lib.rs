@@ -38,6 +38,7 @@
 //! - [`edit`] changes a service specification as a user asks for it.
 //! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
 //! - [`defaults`] gives a service the defaults of this release with its next change.
+//! - [`cleanup`] decides which images and directories a node removes.
 //! - [`private_ports`] keeps ports on a loopback address from other clients.
 //! - [`difference`] lists the fields in which two specifications differ.
 //! - [`data_warnings`] warns about specifications that lose or damage data.
@@ -65,6 +66,7 @@ pub mod backup_sets;
 pub mod certificates;
 pub mod changed;
 pub mod check;
+pub mod cleanup;
 pub mod clock;
 pub mod command;
 pub mod condition;

@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 71] = [
+const RULES: [(&str, Callers); 72] = [
     (
         "/swarmlet.v1.BackupSchedules/ConfigureBackups",
         Callers::Managers,
@@ -57,6 +57,7 @@ const RULES: [(&str, Callers); 71] = [
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
     ("/swarmlet.v1.Ca/Join", Callers::Anybody),
     ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
+    ("/swarmlet.v1.Cleanup/FindNeeds", Callers::Nodes),
     ("/swarmlet.v1.Control/CreateFile", Callers::Managers),
     ("/swarmlet.v1.Control/CreateNetwork", Callers::Managers),
     ("/swarmlet.v1.Control/CreateService", Callers::Managers),

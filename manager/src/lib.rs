@@ -31,6 +31,7 @@ mod autoscaler;
 mod aws;
 mod bulk;
 mod ca;
+mod cleanup;
 mod cluster_backup;
 mod cluster_restore;
 mod consistency;

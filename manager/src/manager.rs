@@ -18,6 +18,7 @@ use swarmlet_proto::transport::IdentityStore;
 use swarmlet_proto::v1::backup_schedules_server::BackupSchedulesServer;
 use swarmlet_proto::v1::bulk_server::BulkServer;
 use swarmlet_proto::v1::ca_server::CaServer;
+use swarmlet_proto::v1::cleanup_server::CleanupServer;
 use swarmlet_proto::v1::control_server::ControlServer;
 use swarmlet_proto::v1::dispatcher_server::DispatcherServer;
 use swarmlet_proto::v1::events_server::EventsServer;
@@ -32,6 +33,7 @@ use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 use crate::access::{self, Gate};
 use crate::bulk::BulkService;
 use crate::ca::CaService;
+use crate::cleanup::CleanupService;
 use crate::cluster_backup::RestoresService;
 use crate::control::{ControlService, ResolveImage};
 use crate::dialer::Dialer;
@@ -277,6 +279,7 @@ impl Manager {
             )))
             .add_service(RestoresServer::new(self.restores()))
             .add_service(DispatcherServer::new(dispatcher))
+            .add_service(CleanupServer::new(CleanupService(inner.raft.clone())))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
             .add_service(self.notifications_server())
             .add_service(self.logs_server())

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use swarmlet_core::cleanup::Unused;
 use swarmlet_core::model::{
     ClusterId, ContainerStatus, NetworkId, NodeId, RegistryAuth, ResolvedImage, Resources,
     RuntimeKind, Task, TaskId, TaskPort,
@@ -128,6 +129,20 @@ pub trait Runtime: Send + Sync {
         &'a self,
         _scope: &'a Scope,
         _used: &'a BTreeSet<NetworkId>,
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Returns the images and directories that this node has brought to its host, and that no container uses.
+    fn unused<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Unused>, RuntimeError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Removes an item of [`unused`](Self::unused), unless a container or a user has taken it since.
+    fn discard<'a>(
+        &'a self,
+        _scope: &'a Scope,
+        _id: &'a str,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(Ok(())))
     }

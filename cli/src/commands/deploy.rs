@@ -64,6 +64,7 @@ pub(super) async fn deploy(
         return plan::show_stack(Some(stack.name.clone()), all, &args.plan, client).await;
     }
     require_external(&stack, Purpose::Deployment, client).await?;
+    super::large_paths::send(&stack, client).await?;
     let id = new_id()?;
     match send(&id, &stack.name, &changes, args, client).await {
         Err(ClientError::Unsupported(_)) => return one_by_one::deploy(changes, args, client).await,

@@ -200,6 +200,18 @@ fn any_valid_final_state_is_accepted() {
 }
 
 #[test]
+fn only_kept_deployments_need_their_images() {
+    let mut shop = Shop::new();
+    let images: Vec<_> = (0..=Deployment::KEPT).map(|n| format!("v{n}")).collect();
+    for image in &images {
+        shop.deploy(&[service("web", image)]);
+    }
+    let (node, asked) = (crate::testing::node_id(2), images.iter().cloned().collect());
+    let needs = crate::cleanup::needs(&shop.world.state, &node, &asked);
+    assert_eq!(needs.later, images[1..].iter().cloned().collect());
+}
+
+#[test]
 fn a_refused_deployment_changes_nothing() {
     let mut shop = Shop::new();
     shop.deploy(&[published("blue", 80)]);

@@ -54,6 +54,12 @@ impl ImageReference {
         &self.registry
     }
 
+    /// Whether both references differ at most in their tags and digests.
+    #[must_use]
+    pub fn has_repository_of(&self, other: &Self) -> bool {
+        self.registry == other.registry && self.path == other.path
+    }
+
     /// Adds the tag `latest` if the reference has neither tag nor digest.
     #[must_use]
     pub fn tagged(mut self) -> Self {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use super::container::TaskSpec;
 use super::id::NodeId;
+use super::mount::{Mount, MountKind};
 use super::node::Platform;
 use super::time::Timestamp;
 
@@ -117,6 +118,16 @@ impl ImageContent {
     }
 }
 
+impl Mount {
+    /// The blob with its files, for a large path of a Compose file. Such a mount is read-only, and has the digest as its
+    /// source.
+    #[must_use]
+    pub fn stored(&self) -> Option<Digest> {
+        let may_be = self.kind == MountKind::Bind && self.read_only;
+        may_be.then(|| self.source.parse().ok())?
+    }
+}
+
 impl TaskSpec {
     /// The blobs that a task with this specification needs. The cluster keeps them, and the task's node may fetch them.
     #[must_use]
@@ -124,6 +135,7 @@ impl TaskSpec {
         let mut blobs = Vec::new();
         for container in &self.containers {
             blobs.extend(container.stored_image.iter().flat_map(ImageContent::blobs));
+            blobs.extend(container.mounts.iter().filter_map(Mount::stored));
         }
         blobs
     }

@@ -333,6 +333,7 @@ impl Mount {
             ));
         }
         match self.kind {
+            MountKind::Bind if self.stored().is_some() => Ok(()),
             MountKind::Bind if !self.source.starts_with('/') => invalid(format!(
                 "invalid bind source {:?}: expected an absolute path",
                 self.source

@@ -207,6 +207,7 @@ fn every_rpc_by_every_identity() {
         let expected = match path.as_str() {
             "/swarmlet.v1.Ca/Check" | "/swarmlet.v1.Ca/Join" => [true; 9],
             "/swarmlet.v1.Ca/Renew"
+            | "/swarmlet.v1.Cleanup/FindNeeds"
             | "/swarmlet.v1.Notices/Announce"
             | "/swarmlet.v1.Dispatcher/Session"
             | "/swarmlet.v1.Bulk/Serve"

@@ -12,7 +12,7 @@ use swarmlet_core::model::{
 };
 
 use super::observe::ports_to_text;
-use super::{engine_resolver, files, label, mounts, network, options};
+use super::{directories, engine_resolver, files, label, mounts, network, options};
 use crate::runtime::cpu_quota::CpuQuota;
 use crate::runtime::placeholder::{expand, expand_hostname, expand_mount};
 use crate::runtime::{RuntimeError, Scope, generic};
@@ -88,6 +88,7 @@ fn host_config(
         .iter()
         .filter(|mount| !sockets.contains(&mount.target.as_str()))
         .map(|mount| expand_mount(mount, scope, task))
+        .map(|mount| mount.map(|mount| directories::located(scope, mount)))
         .collect::<Result<Vec<_>, _>>()?;
     let mounts = expanded
         .iter()

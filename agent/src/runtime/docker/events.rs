@@ -68,6 +68,7 @@ async fn next(
             State::Disconnected { pause, told } => {
                 if told.is_none() {
                     runtime.cache.disable();
+                    runtime.unlimited_logs.forget();
                 }
                 tokio::time::sleep(pause).await;
                 match connect(runtime, labels, told).await {

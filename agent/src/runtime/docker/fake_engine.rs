@@ -53,7 +53,7 @@ fn engine<R: Into<Reply>>(
 
 async fn reply(mut stream: UnixStream, answer: &impl Fn(&str) -> Reply) -> std::io::Result<()> {
     let mut request = Vec::new();
-    while !request.windows(4).any(|four| four == b"\r\n\r\n") {
+    while !is_complete(&request) {
         let mut part = [0; 4096];
         let read = stream.read(&mut part).await?;
         if read == 0 {
@@ -66,6 +66,23 @@ async fn reply(mut stream: UnixStream, answer: &impl Fn(&str) -> Reply) -> std::
         Some(answer) => stream.write_all(answer.as_bytes()).await,
         None => std::future::pending().await,
     }
+}
+
+/// Only a body of unknown length is waited for: its sender fails if the connection closes early.
+fn is_complete(request: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(request);
+    text.split_once("\r\n\r\n").is_some_and(|(head, _)| {
+        !head.contains("transfer-encoding: chunked") || text.ends_with("\r\n0\r\n\r\n")
+    })
+}
+
+/// The engine's list of the images with these identifiers.
+pub(super) fn image_list<'a>(ids: impl Iterator<Item = &'a str>) -> String {
+    let images = ids.map(|id| bollard::models::ImageSummary {
+        id: id.to_owned(),
+        ..Default::default()
+    });
+    serde_json::to_string(&images.collect::<Vec<_>>()).unwrap()
 }
 
 /// Creates a runtime for an engine that answers by request line and headers.

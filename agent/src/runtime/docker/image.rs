@@ -1,4 +1,4 @@
-//! Gets a task's image: from the engine's store, or by pulling it.
+//! Gets a task's image: from the engine's store, from the cluster's, or by pulling it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,8 +12,9 @@ use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
 
 use super::login::Verdict;
+use super::record::Brought;
 use super::{Answer, CALL_DEADLINE, DockerRuntime};
-use crate::runtime::RuntimeError;
+use crate::runtime::{RuntimeError, Scope};
 
 /// How long a pull may make no progress. The total time has no limit, because images are large and links can be slow.
 const PULL_STALL: Duration = Duration::from_secs(120);
@@ -26,24 +27,33 @@ const AUTH_HEADER: &str = "X-Registry-Auth";
 
 impl DockerRuntime {
     /// Makes sure that the image exists locally. Pulls it if necessary.
-    pub(super) async fn have_image(&self, container: &ContainerSpec) -> Result<(), RuntimeError> {
+    pub(super) async fn have_image(
+        &self,
+        scope: &Scope,
+        container: &ContainerSpec,
+    ) -> Result<(), RuntimeError> {
         let image = &container.image;
+        if let Some(content) = &container.stored_image {
+            return self.have_stored(scope, image, content).await;
+        }
         if self.image_is_here(image).await? {
+            self.note_used(scope, image, image).await;
             return Ok(());
         }
         let auth = container.registry_auth.as_ref();
-        let pull = || self.pull_until_here(image, auth);
+        let pull = || self.pull_until_here(scope, image, auth);
         self.pulls.share(image, auth, pull).await
     }
 
     async fn pull_until_here(
         &self,
+        scope: &Scope,
         image: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<(), RuntimeError> {
         tracing::info!(image, "pulling");
         let verdict = self
-            .with_login(image, auth, |auth| self.pull_once(image, auth))
+            .with_login(image, auth, |auth| self.pull_once(scope, image, auth))
             .await?;
         verdict
             .map_err(|reason| RuntimeError::Rejected(format!("No such image: {image} ({reason})")))
@@ -51,11 +61,18 @@ impl DockerRuntime {
 
     async fn pull_once(
         &self,
+        scope: &Scope,
         image: &str,
         auth: Option<RegistryAuth>,
     ) -> Result<Verdict<()>, RuntimeError> {
+        let before = self.images_before().await;
         let failure = match self.pull(image, auth.as_ref()).await {
-            Ok(()) => "the pull ended, but the image is still missing".to_owned(),
+            Ok(()) => {
+                // After a pull that fails, the image may be one that a user has just built.
+                self.note_brought(scope, before, Brought::new(image, image))
+                    .await;
+                "the pull ended, but the image is still missing".to_owned()
+            }
             Err(PullError::Unanswered(error)) => return Err(error),
             Err(PullError::Refused(reason)) => reason,
         };
@@ -124,7 +141,7 @@ impl DockerRuntime {
 }
 
 /// Returns the platform of this machine. Containers use it because they share the machine's kernel.
-fn host_platform() -> Platform {
+pub(super) fn host_platform() -> Platform {
     Platform {
         os: std::env::consts::OS.to_owned(),
         arch: std::env::consts::ARCH.to_owned(),

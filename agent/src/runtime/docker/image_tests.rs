@@ -57,7 +57,9 @@ async fn get(service: Option<&str>, node: Option<Value>) -> (Result<(), RuntimeE
         Some(password) => Some(credentials(password).await),
         None => None,
     };
-    let got = runtime.have_image(&container).await;
+    let got = runtime
+        .have_image(&fake::scope(dir.path()), &container)
+        .await;
     (got, pulls.load(Ordering::Relaxed))
 }
 

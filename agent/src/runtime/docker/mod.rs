@@ -6,9 +6,11 @@
 
 mod attach;
 mod cache;
+mod cleanup;
 mod copy;
 mod create;
 mod creations;
+mod directories;
 mod engine_resolver;
 mod events;
 mod exec;
@@ -18,6 +20,8 @@ mod identity;
 mod image;
 mod inspect;
 mod kills;
+mod load;
+mod load_archive;
 mod local_paths;
 mod log;
 mod login;
@@ -27,7 +31,9 @@ mod observe;
 mod older_mounts;
 mod options;
 mod pulls;
+mod record;
 mod resolve;
+mod rotation;
 mod shutdown;
 mod start_period;
 mod steps;
@@ -48,6 +54,7 @@ use bollard::Docker;
 use bollard::errors::Error;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use swarmlet_core::cleanup::Unused;
 use swarmlet_core::model::{
     ContainerStatus, NetworkId, NodeId, RegistryAuth, ResolvedImage, Resources, RuntimeKind, Task,
     TaskId, TaskPort, cut,
@@ -57,10 +64,12 @@ use tokio::sync::Mutex;
 
 use self::cache::Cache;
 use self::creations::Creations;
+use self::directories::Directories;
 use self::identity::Identities;
 use self::inspect::Inspections;
 use self::kills::Kills;
 use self::pulls::Pulls;
+use self::rotation::Unlimited;
 use super::copy::ContainerFiles;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
@@ -111,6 +120,8 @@ pub struct DockerRuntime {
     inspections: Inspections,
     creations: Creations,
     pulls: Pulls,
+    directories: Directories,
+    unlimited_logs: Unlimited,
     /// The networks that the engine has had since the last failed start. Held while networks are changed.
     networks: Arc<Mutex<BTreeSet<NetworkId>>>,
     /// Number of the engine's CPUs in billionths, as last reported; zero before the first report.
@@ -144,6 +155,8 @@ impl DockerRuntime {
             inspections: Inspections::default(),
             creations: Creations::default(),
             pulls: Pulls::default(),
+            directories: Directories::default(),
+            unlimited_logs: Unlimited::default(),
             networks: Arc::default(),
             nano_cpus: Arc::default(),
             docker_config: registry::config_dir(),
@@ -269,7 +282,10 @@ impl Runtime for DockerRuntime {
             create::body(scope, task, &[])?;
             self.check_subpaths(task).await?;
             match task.spec.container() {
-                Some(container) => self.have_image(container).await,
+                Some(container) => {
+                    self.have_image(scope, container).await?;
+                    self.directories.provide(scope, container).await
+                }
                 None => Err(RuntimeError::Rejected(
                     "the task has no container".to_owned(),
                 )),
@@ -334,6 +350,18 @@ impl Runtime for DockerRuntime {
         used: &'a BTreeSet<NetworkId>,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_unused_networks(scope, used).boxed()
+    }
+
+    fn unused<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Unused>, RuntimeError>> {
+        self.find_unused(scope).boxed()
+    }
+
+    fn discard<'a>(
+        &'a self,
+        scope: &'a Scope,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        self.discard_unused(scope, id).boxed()
     }
 
     fn volumes(&self) -> BoxFuture<'_, Result<HostVolumes, RuntimeError>> {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bollard::models::NetworkConnectRequest;
+use bollard::models::{ContainerCreateBody, NetworkConnectRequest};
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
     StopContainerOptionsBuilder,
@@ -92,6 +92,10 @@ impl DockerRuntime {
             socket_relay::ensure(scope, engine).await.map_err(failed)?;
         }
         let mut body = create::body(scope, task, ports)?;
+        if let Some(container) = task.spec.container() {
+            body.image = Some(self.image_name(container).await?);
+            self.directories.provide(scope, container).await?;
+        }
         let subpaths = self.provide_local_paths(scope, task).await?;
         self.adapt_mounts(&mut body, &subpaths).await?;
         create::cap_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
@@ -101,23 +105,34 @@ impl DockerRuntime {
             let labels = body.labels.get_or_insert_default();
             labels.insert(label::ENGINE_RUN.to_owned(), run);
         }
-        let options = CreateContainerOptionsBuilder::new()
-            .name(&task.container_name())
-            .build();
-        let client = self.client(CREATE_DEADLINE)?;
-        let (runtime, task) = (self.clone(), task.id.clone());
+        let (runtime, name) = (self.clone(), task.container_name());
+        let rotates = task.spec.has_compose_defaults();
         Ok(tokio::spawn(async move {
-            let call = client.create_container(Some(options), body);
-            match runtime.call(CREATE_DEADLINE, call).await? {
-                Answer::Value(created) => {
-                    for warning in created.warnings {
-                        tracing::warn!(%task, warning, "warning from the container engine");
-                    }
-                    Ok(created.id)
-                }
-                Answer::Error(status, message) => Err(refusal(status, message)),
+            let create = |body| runtime.create_container(&name, body);
+            match rotates {
+                true => runtime.create_rotated(body, create).await,
+                false => create(body).await,
             }
         }))
+    }
+
+    async fn create_container(
+        &self,
+        name: &str,
+        body: ContainerCreateBody,
+    ) -> Result<String, RuntimeError> {
+        let options = CreateContainerOptionsBuilder::new().name(name).build();
+        let client = self.client(CREATE_DEADLINE)?;
+        let call = client.create_container(Some(options), body);
+        match self.call(CREATE_DEADLINE, call).await? {
+            Answer::Value(created) => {
+                for warning in created.warnings {
+                    tracing::warn!(task = name, warning, "warning from the container engine");
+                }
+                Ok(created.id)
+            }
+            Answer::Error(status, message) => Err(refusal(status, message)),
+        }
     }
 
     /// Connects a new container to its networks other than the first, because engines before API 1.44 create
@@ -166,7 +181,7 @@ impl DockerRuntime {
         }
     }
 
-    async fn remove_id(&self, id: &str) -> Result<(), RuntimeError> {
+    pub(super) async fn remove_id(&self, id: &str) -> Result<(), RuntimeError> {
         let options = RemoveContainerOptionsBuilder::new()
             .force(true)
             .v(true)

@@ -27,9 +27,13 @@ pub(super) fn directories(info: &SystemInfo) -> Vec<PathBuf> {
     with_config(info, || fs::read_to_string(CONFIG).unwrap_or_default())
 }
 
-fn with_config(info: &SystemInfo, config: impl FnOnce() -> String) -> Vec<PathBuf> {
+pub(super) fn has_containerd_store(info: &SystemInfo) -> bool {
     let mut status = info.driver_status.iter().flatten();
-    let has_store = status.any(|pair| *pair == ["driver-type", SNAPSHOTTER]);
+    status.any(|pair| *pair == ["driver-type", SNAPSHOTTER])
+}
+
+fn with_config(info: &SystemInfo, config: impl FnOnce() -> String) -> Vec<PathBuf> {
+    let has_store = has_containerd_store(info);
     // Engines before Docker 27 do not report the socket.
     let socket = info.containerd.as_ref().and_then(|it| it.address.as_ref());
     let is_system = socket.is_none_or(|socket| socket.ends_with(SOCKET));

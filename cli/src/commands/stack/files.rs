@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use swarmlet_compose::{Access, Deployed, Found, Source, Stack};
 
 use crate::args::ComposeFlags;
+use crate::commands::large_paths;
 
 /// The maximum size of a file that is read: more than any part of a stack may have.
 const MAX_FILE: u64 = 16 << 20;
@@ -107,10 +108,12 @@ impl Input {
 
     /// Translates the files and prints their warnings.
     pub(super) fn stack(&self, deployed: &Deployed) -> Result<Stack> {
-        let stack = swarmlet_compose::stack_in(deployed, &self.source, &|path| self.read(path))?;
+        let mut stack =
+            swarmlet_compose::stack_in(deployed, &self.source, &|path| self.read(path))?;
         for warning in &stack.warnings {
             eprintln!("warning: {warning}");
         }
+        large_paths::pin(&mut stack)?;
         Ok(stack)
     }
 
