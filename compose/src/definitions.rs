@@ -67,6 +67,8 @@ pub(crate) struct Definition<'a> {
     pub(crate) content: Option<Content<'a>>,
     /// Secrets and configs only.
     pub(crate) is_template: bool,
+    /// Whether a service mounts this secret or config without a `mode`.
+    pub(crate) has_default_mode: Cell<bool>,
     is_used: Cell<bool>,
 }
 
@@ -170,6 +172,7 @@ impl<'a> Definition<'a> {
             driver: VolumeDriver::default(),
             content: None,
             is_template: false,
+            has_default_mode: Cell::new(false),
             is_used: Cell::new(false),
         }
     }

@@ -1,12 +1,17 @@
 //! Secrets and configs: files that travel with the stack.
 
+use std::path::Path;
+
 use swarmlet_core::model::{Content, FileKind, FileReference, FileSpec};
 
 use crate::definitions::{Content as Source, Definition, Kind};
 use crate::encoding::{self, INVALID};
 use crate::item::Item;
+use crate::notes;
+use crate::paths::Found;
 use crate::project::Project;
 use crate::service::Draft;
+use crate::sources::content;
 use crate::values::permissions;
 
 const KEYS: [&str; 5] = ["source", "target", "uid", "gid", "mode"];
@@ -22,8 +27,13 @@ pub(crate) fn stored(
         Source::Inline(text) => text.as_bytes().to_vec(),
         Source::File(item) => {
             let path = project.client_path(item.text()?, item)?;
-            let content = project.read(&path);
-            content
+            let found = project.find(Path::new(&path));
+            if let Ok(Found::File { access, .. }) = &found
+                && definition.has_default_mode.get()
+            {
+                notes::mode_of_file(&path, access.mode, item);
+            }
+            content(found)
                 .map_err(|error| item.error(format!("cannot read {path}: {error}")))
                 .ok()?
         }
@@ -95,6 +105,9 @@ fn reference(item: &Item<'_>, kind: FileKind, project: &Project<'_>) -> Option<F
         FileKind::Config => Kind::Config,
     };
     let definition = project.definitions.find(section, source, item)?;
+    if item.entry("mode").is_none() {
+        definition.has_default_mode.set(true);
+    }
     Some(FileReference {
         name: definition.name.clone(),
         target: target.unwrap_or(source).to_owned(),

@@ -33,6 +33,16 @@ pub(crate) fn host_path(path: &str, item: &Item<'_>) {
     }
 }
 
+/// Notes the file of a secret or a config that is executable or private. Compose mounts it with its mode.
+pub(crate) fn mode_of_file(path: &str, mode: u32, item: &Item<'_>) {
+    if mode & 0o104 != 0o004 {
+        item.note(format!(
+            "{path} has the mode {mode:04o}, but containers see 0444: if a program runs the file or checks its mode, \
+             set mode in the service"
+        ));
+    }
+}
+
 /// Notes what a service's container will miss. `configs` are those that the stack creates, by their names.
 pub(crate) fn container(
     service: &Item<'_>,

@@ -145,7 +145,7 @@ impl Draft<'_> {
             "build" | "pull_policy" => {}
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
             | "healthcheck" | "logging" | "volumes" | "volumes_from" => {}
-            name => {
+            _ => {
                 if !options::read(field, self) && !unsupported::report(field) {
                     settings::other_key(field, "", &KEYS);
                 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use swarmlet_compose::{Errors, Found, Source, Stack, stack};
+use swarmlet_compose::{Access, Errors, Found, Source, Stack, stack};
 
 /// Translates files of a machine, given with their absolute paths. The current directory is `/srv/My.Shop/web`.
 ///
@@ -203,4 +203,35 @@ fn names_do_not_depend_on_the_place_of_the_files() {
     let expected = ["shop_data", "shop_parent-data", "shop_parent-parent-data"];
     assert_eq!(names("/srv"), expected);
     assert_eq!(names("/home/alice/work"), expected);
+}
+
+#[test]
+fn a_mode_that_a_secret_loses_is_noted() {
+    for (mode, reference, is_noted) in [
+        (0o644, "key", false),
+        (0o600, "key", true),
+        (0o755, "{source: key, target: start}", true),
+        (0o600, "{source: key, mode: 0400}", false),
+    ] {
+        let file = format!(
+            "services: {{a: {{image: one, secrets: [{reference}]}}}}\nsecrets: {{key: {{file: key}}}}"
+        );
+        let read = |path: &Path| match path.to_str() {
+            Some("/shop/compose.yaml") => Ok(Found::from(file.clone().into_bytes())),
+            Some("/shop/key") => Ok(Found::File {
+                content: b"secret".to_vec(),
+                access: Access {
+                    mode,
+                    ..Access::DIRECTORY
+                },
+            }),
+            _ => Err(io::Error::from(io::ErrorKind::NotFound)),
+        };
+        let source = Source {
+            directory: "/shop".into(),
+            ..Source::default()
+        };
+        let notes = stack(&source, &read).unwrap().notes;
+        assert_eq!(notes.len(), usize::from(is_noted), "{mode:o} {reference}");
+    }
 }
