@@ -1,6 +1,8 @@
 //! Random specifications of services and their tasks. The large ones are boxed, because those of a whole snapshot
 //! would overflow the stack of a test.
 
+use swarmlet_core::model::{LocalKind as Kind, LocalPath};
+
 use super::*;
 
 pub(super) fn resources() -> impl Strategy<Value = Resources> {
@@ -36,8 +38,7 @@ pub(super) fn mount() -> impl Strategy<Value = Mount> {
     )
 }
 
-fn local_path() -> impl Strategy<Value = swarmlet_core::model::LocalPath> {
-    use swarmlet_core::model::{LocalKind as Kind, LocalPath};
+fn local_path() -> impl Strategy<Value = LocalPath> {
     let kind = one_of(&[Kind::Directory, Kind::ReadOnly, Kind::Writable, Kind::Kept]);
     (text(), kind, any::<[u32; 3]>(), option::of(mount()))
         .prop_map(|(target, kind, [uid, gid, mode], earlier)| LocalPath {

@@ -55,7 +55,6 @@ pub(super) fn copy_path(scope: &Scope, task: &TaskId, target: &str) -> PathBuf {
 mod tests {
     use swarmlet_core::model::FileReference;
 
-    use super::*;
     use crate::runtime::docker::create;
     use crate::worker::fake;
 
