@@ -72,7 +72,9 @@ pub fn at_stake<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = &'
 /// Whether a host may be terminated: it has no task, no vote and no data.
 #[must_use]
 pub fn is_complete(state: &State, node: &Node) -> bool {
-    notices::is_vacant(state, node) && at_stake(state, node).next().is_none()
+    notices::is_vacant(state, node)
+        && at_stake(state, node).next().is_none()
+        && !crate::images::is_awaited(state, node)
 }
 
 /// Whether data is being copied from a node.

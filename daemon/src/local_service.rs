@@ -51,6 +51,14 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
             "/swarmlet.v1.VolumeData/{method}",
             any(gate::control).with_state(views.clone()),
         )
+        .route(
+            "/swarmlet.v1.Images/{method}",
+            any(gate::control).with_state(views.clone()),
+        )
+        .route(
+            "/swarmlet.v1.BlobData/{method}",
+            any(gate::control).with_state(views.clone()),
+        )
         // The other methods of these two services are only for calls between nodes.
         .route(
             "/swarmlet.v1.Logs/ReadLogs",

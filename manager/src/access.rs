@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 72] = [
+const RULES: [(&str, Callers); 82] = [
     (
         "/swarmlet.v1.BackupSchedules/ConfigureBackups",
         Callers::Managers,
@@ -52,6 +52,10 @@ const RULES: [(&str, Callers); 72] = [
         "/swarmlet.v1.BackupSchedules/RequestBackup",
         Callers::Managers,
     ),
+    ("/swarmlet.v1.BlobData/Download", Callers::Managers),
+    ("/swarmlet.v1.BlobData/Fetch", Callers::Nodes),
+    ("/swarmlet.v1.BlobData/HandOver", Callers::Nodes),
+    ("/swarmlet.v1.BlobData/Upload", Callers::Managers),
     ("/swarmlet.v1.Bulk/Invite", Callers::Managers),
     ("/swarmlet.v1.Bulk/Serve", Callers::Nodes),
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),
@@ -98,6 +102,12 @@ const RULES: [(&str, Callers); 72] = [
     ("/swarmlet.v1.Exec/AskAgent", Callers::Managers),
     ("/swarmlet.v1.Exec/Run", Callers::Managers),
     ("/swarmlet.v1.Exec/Serve", Callers::Nodes),
+    ("/swarmlet.v1.Images/ListImages", Callers::Managers),
+    ("/swarmlet.v1.Images/OfferBlobs", Callers::Managers),
+    ("/swarmlet.v1.Images/PruneImages", Callers::Managers),
+    ("/swarmlet.v1.Images/PutImage", Callers::Managers),
+    ("/swarmlet.v1.Images/RecordCopy", Callers::Managers),
+    ("/swarmlet.v1.Images/RemoveImage", Callers::Managers),
     ("/swarmlet.v1.Logs/AskAgents", Callers::Managers),
     ("/swarmlet.v1.Logs/PublishLogs", Callers::Nodes),
     ("/swarmlet.v1.Logs/ReadLogs", Callers::Managers),

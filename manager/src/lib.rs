@@ -16,6 +16,7 @@
 //! - `events`: tells what happened to the cluster
 //! - `exec`: connects the command line with commands in containers
 //! - `volumes`: backs up, restores and moves volumes, over the streams of `bulk`
+//! - `images`: stores images on the nodes, over the same streams
 //! - `peer`: calls between managers
 //! - `access`: checks who may call an RPC, and `forward`: sends calls to the leader once `request` has read them.
 //!   Both run in front of all services.
@@ -46,6 +47,7 @@ mod evacuation;
 mod events;
 mod exec;
 mod forward;
+mod images;
 mod leader;
 mod logs;
 mod manager;

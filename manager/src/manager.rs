@@ -16,6 +16,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::REQUEST_LIMIT_BYTES;
 use swarmlet_proto::transport::IdentityStore;
 use swarmlet_proto::v1::backup_schedules_server::BackupSchedulesServer;
+use swarmlet_proto::v1::blob_data_server::BlobDataServer;
 use swarmlet_proto::v1::bulk_server::BulkServer;
 use swarmlet_proto::v1::ca_server::CaServer;
 use swarmlet_proto::v1::cleanup_server::CleanupServer;
@@ -23,6 +24,7 @@ use swarmlet_proto::v1::control_server::ControlServer;
 use swarmlet_proto::v1::dispatcher_server::DispatcherServer;
 use swarmlet_proto::v1::events_server::EventsServer;
 use swarmlet_proto::v1::exec_server::ExecServer;
+use swarmlet_proto::v1::images_server::ImagesServer;
 use swarmlet_proto::v1::logs_server::LogsServer;
 use swarmlet_proto::v1::notices_server::NoticesServer;
 use swarmlet_proto::v1::notifications_server::NotificationsServer;
@@ -44,6 +46,7 @@ use crate::error::ManagerError;
 use crate::events::EventsService;
 use crate::exec::ExecService;
 use crate::forward::{self, Forwarder};
+use crate::images::ImageStore;
 use crate::leader;
 use crate::leader::reports::Intake;
 use crate::leader::volatile::VolatileState;
@@ -141,6 +144,17 @@ pub(crate) struct Inner {
 }
 
 impl Inner {
+    fn images(&self) -> ImageStore {
+        ImageStore {
+            node: self.identities.identity().node.clone(),
+            raft: self.raft.clone(),
+            dialer: self.dialer.clone(),
+            bulk: self.bulk.clone(),
+            features: self.features,
+            stop: self.stop.clone(),
+        }
+    }
+
     fn fetcher(&self) -> Fetcher {
         Fetcher {
             raft: self.raft.clone(),
@@ -234,6 +248,7 @@ impl Manager {
             stop(),
         ));
         tasks.spawn(inner.fetcher().run(stop()));
+        tasks.spawn(inner.images().keep());
         tasks.spawn(inner.volumes.clone().run_errands());
         tasks.spawn(scheduled::run(
             inner.raft.clone(),
@@ -286,6 +301,8 @@ impl Manager {
             .add_service(ExecServer::new(inner.exec.clone()))
             .add_service(BulkServer::new(inner.bulk.clone()))
             .add_service(VolumeDataServer::new(inner.volumes.clone()))
+            .add_service(ImagesServer::new(inner.images()))
+            .add_service(BlobDataServer::new(inner.images()))
             .add_service(self.events_server())
             .add_service(
                 CaServer::new(CaService::new(inner.raft.clone()))
@@ -316,6 +333,8 @@ impl Manager {
             .add_service(self.logs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))
             .add_service(VolumeDataServer::new(self.inner.volumes.clone()))
+            .add_service(ImagesServer::new(self.inner.images()))
+            .add_service(BlobDataServer::new(self.inner.images()))
             .add_service(self.events_server())
             .into_axum_router()
             .layer(from_fn_with_state(self.forwarder(), forward::forward))

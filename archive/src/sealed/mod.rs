@@ -77,6 +77,8 @@ pub enum Kind {
     Volume,
     /// The output of a user's command, such as `pg_dump`.
     Dump,
+    /// A blob of a stored image, or the list of these images.
+    Images,
 }
 
 impl fmt::Display for Kind {
@@ -85,6 +87,7 @@ impl fmt::Display for Kind {
             Self::Cluster => "cluster",
             Self::Volume => "volume",
             Self::Dump => "dump",
+            Self::Images => "image",
         })
     }
 }

@@ -11,6 +11,9 @@ pub(crate) struct ClusterBackupArgs {
     /// File on this computer, or a prefix in a bucket that the manager can write to
     #[arg(value_name = "FILE|s3://BUCKET/PREFIX")]
     pub(crate) location: Location,
+    /// Also save the images that the cluster stores, in the directory FILE.images
+    #[arg(long)]
+    pub(crate) with_images: bool,
 }
 
 /// `cluster restore`.

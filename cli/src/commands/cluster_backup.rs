@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use swarmlet_core::model::{Availability, Location, Timestamp};
 use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
 
-use super::backup_key;
+use super::{backup_images, backup_key};
 use crate::args::{ClusterBackupArgs, ClusterRestoreArgs};
 use crate::client::{Client, call, call_within, repeat};
 use crate::output::print;
@@ -31,6 +31,10 @@ const POLL: Duration = Duration::from_millis(500);
 pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<()> {
     let mut request = v1::SaveClusterRequest::default();
     if args.location.is_bucket() {
+        ensure!(
+            !args.with_images,
+            "--with-images cannot write to a bucket: name a file, and copy it with its directory of images"
+        );
         request.location = args.location.to_string();
     }
     let answer = call_within(DEADLINE, client.backups().save_cluster(request)).await?;
@@ -53,6 +57,9 @@ pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<
         );
     }
     backup_key::tell_once(client).await;
+    if args.with_images {
+        backup_images::save(place, client).await?;
+    }
     Ok(())
 }
 
@@ -147,6 +154,12 @@ pub(crate) async fn restore(
         }
         request.confirmed = Some(plan);
     }
+    // Tasks need their images at once, but a new host can take them only when it is a manager.
+    let is_member = call(client.local().info(v1::InfoRequest {})).await?.state == "active";
+    let file = args.location.to_string();
+    if is_member {
+        backup_images::restore(&file, client).await?;
+    }
     let answer = send(request).await?;
     let backup = origin(&answer);
     match &answer.host {
@@ -167,6 +180,10 @@ pub(crate) async fn restore(
             listed(&answer),
             answer.replaced
         ))?,
+    }
+    if !is_member {
+        let sent = backup_images::restore(&file, client).await;
+        sent.context("the cluster is restored, but not its images; repeat the command")?;
     }
     wait_for_volumes(answer.volumes, client).await
 }

@@ -15,6 +15,7 @@ mod exec;
 mod forced;
 mod handover;
 mod https;
+mod images;
 mod interfaces;
 mod logs;
 mod loopback;

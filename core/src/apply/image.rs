@@ -66,6 +66,10 @@ fn put(
     if let Some(reference) = current.map(StoredImage::reference) {
         untag(state, at, &reference);
     }
+    // The image keeps its blobs from now on. Their leases would keep them for a day after its removal.
+    for digest in content.blobs() {
+        edit_blob(state, digest, |blob| blob.leased_until = Timestamp(0));
+    }
     let image = StoredImage {
         name: name.to_owned(),
         content: content.clone(),

@@ -64,7 +64,7 @@ pub fn tidy(state: &State, now: Timestamp) -> Vec<ImageChange> {
             unneeded.push(blob.digest);
             continue;
         }
-        // The lease would keep a layer for a day after its image has gone.
+        // The lease would keep a directory for a day after its last deployment has gone.
         if is_needed && blob.leased_until != Timestamp(0) {
             released.push(blob.digest);
         }

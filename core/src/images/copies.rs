@@ -107,9 +107,9 @@ pub(super) fn counted(state: &State, blob: &Blob) -> usize {
 /// The blobs that need a copy and can get one. Those with the fewest copies come first.
 #[must_use]
 pub fn lacking(state: &State) -> Vec<Digest> {
-    let blobs = state.blobs().filter(|blob| {
-        counted(state, blob) > 0 && !targets(state, &blob.holders, &[]).is_empty()
-    });
+    let blobs = state
+        .blobs()
+        .filter(|blob| counted(state, blob) > 0 && !targets(state, &blob.holders, &[]).is_empty());
     let mut blobs: Vec<&Blob> = blobs.collect();
     blobs.sort_by_key(|blob| counted(state, blob));
     blobs.into_iter().map(|blob| blob.digest).collect()

@@ -64,10 +64,16 @@ pub fn check_content(name: &str, content: &mut ImageContent) -> Result<(), Image
     };
     let mut platforms = variants.iter().map(|variant| &variant.platform);
     let fault = if !(1..=MAX_VARIANTS).contains(&variants.len()) {
-        format!("it has {} platforms instead of 1 to {MAX_VARIANTS}", variants.len())
+        format!(
+            "it has {} platforms instead of 1 to {MAX_VARIANTS}",
+            variants.len()
+        )
     } else if let Some(odd) = platforms.find(|it| !is_word(&it.os) || !is_word(&it.arch)) {
         format!("{:?} is no platform", odd.to_string())
-    } else if let Some(pair) = variants.windows(2).find(|it| it[0].platform == it[1].platform) {
+    } else if let Some(pair) = variants
+        .windows(2)
+        .find(|it| it[0].platform == it[1].platform)
+    {
         format!("it has platform {} twice", pair[0].platform)
     } else if variants.iter().any(|it| it.layers.len() > MAX_LAYERS) {
         format!("it has more than {MAX_LAYERS} layers")
@@ -153,7 +159,9 @@ pub fn remove(state: &State, name: &str) -> Result<Removal, ImageError> {
         None => state.images().filter(has_id).collect(),
     };
     let shown = || printable(name).to_string();
-    let first = images.first().ok_or_else(|| ImageError::NotFound(shown()))?;
+    let first = images
+        .first()
+        .ok_or_else(|| ImageError::NotFound(shown()))?;
     for image in &images {
         if image.content.id() != first.content.id() {
             return Err(ImageError::Ambiguous(shown()));

@@ -29,7 +29,11 @@ pub fn problems(state: &State) -> Vec<String> {
         let subject = match image.replaced_at {
             None => format!("image {}", image.name),
             Some(_) if !pinned.contains(image.reference().as_str()) => continue,
-            Some(_) => format!("version {} of image {}", image.content.id().short(), image.name),
+            Some(_) => format!(
+                "version {} of image {}",
+                image.content.id().short(),
+                image.name
+            ),
         };
         let blobs: Vec<Digest> = image.content.blobs().collect();
         problems.extend(problem(state, &subject, &blobs, "push the image again"));

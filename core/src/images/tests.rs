@@ -103,7 +103,12 @@ fn deploy(world: &mut World, image: &str) {
 fn digests_read_back_and_odd_ones_are_refused() {
     let text = format!("sha256:{}", "0123456789abcdef".repeat(4));
     assert_eq!(text.parse::<Digest>().unwrap().to_string(), text);
-    let odd = [&text[7..], &text[..70], &text.replace('f', "F"), &text.replace("ef", "ä")];
+    let odd = [
+        &text[7..],
+        &text[..70],
+        &text.replace('f', "F"),
+        &text.replace("ef", "ä"),
+    ];
     assert!(odd.iter().all(|text| text.parse::<Digest>().is_err()));
 }
 
@@ -141,7 +146,10 @@ fn an_image_needs_its_blobs_and_distinct_platforms() {
         content: content(1),
     };
     let refusal = World::new(1).refusal(put.into());
-    assert!(refusal.contains("does not have blob 000000000000"), "{refusal}");
+    assert!(
+        refusal.contains("does not have blob 000000000000"),
+        "{refusal}"
+    );
     image.variants.insert(0, variant("aarch64", 2));
     check_content("shop:1", &mut image).unwrap();
     assert_eq!(image.variants, [variant("amd64", 1), variant("arm64", 2)]);
@@ -269,7 +277,6 @@ fn a_lease_keeps_a_blob_until_it_ends_or_an_image_has_the_blob() {
     let digests = vec![BASE, stray];
     world.ok(ImageChange::Lease { digests, until });
     push(&mut world, "shop:1", 1);
-    keep(&mut world);
     // The leader decided this before the lease and the image.
     world.ok(ImageChange::ForgetBlobs(vec![BASE, stray]));
     assert_eq!(world.state.blobs().count(), 3);
@@ -301,5 +308,8 @@ fn users_remove_only_what_no_service_and_no_rollback_needs() {
     world.pass(GRACE);
     keep(&mut world);
     assert!(world.state.image_named("shop:1").is_none());
-    assert_eq!((world.state.images().count(), world.state.blobs().count()), (2, 3));
+    assert_eq!(
+        (world.state.images().count(), world.state.blobs().count()),
+        (2, 3)
+    );
 }

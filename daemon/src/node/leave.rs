@@ -13,6 +13,9 @@ use crate::record::Leaving;
 /// How long a leaving manager tries to notify the others.
 const LEAVE_VOTERS: Duration = Duration::from_secs(15);
 
+/// Time limit for the answer about the node's last copies of blobs. A manager answers after at most 20 s.
+const HAND_OVER: Duration = Duration::from_secs(25);
+
 impl Node {
     /// Removes this node from the voters if it is one, or returns why it must not leave.
     ///
@@ -20,6 +23,7 @@ impl Node {
     /// Docker's message about leaving managers.
     pub(crate) async fn may_leave(&self, how: Leaving) -> Result<()> {
         let force = how == Leaving::Forced;
+        self.hand_over_blobs(how).await?;
         const MANAGER: &str = "You are attempting to leave the swarm on a node that is \
              participating as a manager.";
         let Some(manager) = &self.manager else {
@@ -64,6 +68,20 @@ impl Node {
     /// The local volumes of the node's tasks.
     pub(crate) async fn volumes(&self) -> Vec<String> {
         Vec::from_iter(self.agent.volumes().await)
+    }
+
+    /// Has the last copies of stored images moved to other nodes. A node that reaches no manager cannot know of any.
+    async fn hand_over_blobs(&self, how: Leaving) -> Result<()> {
+        match tokio::time::timeout(HAND_OVER, self.agent.hand_over_blobs()).await {
+            Ok(Ok(0)) => {}
+            Ok(Ok(_)) if how != Leaving::Forced => bail!(
+                "this node has the last copy of a stored image, and no other node has taken it yet: try again \
+                 once `swarmlet image ls` shows more copies, or use `--force` to give the image up"
+            ),
+            Ok(Ok(blobs)) => tracing::warn!(blobs, "leaving with the last copies of blobs"),
+            Ok(Err(_)) | Err(_) => tracing::warn!("no manager has taken over the node's blobs"),
+        }
+        Ok(())
     }
 
     /// Removes the node for good: its tasks, its balancer, and its files.

@@ -47,6 +47,12 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
+        "docs/images.md",
+        DoesNotRun(
+            "needs an engine on the reader's computer: the tests named `images` push and build",
+        ),
+    ),
+    (
         "docs/aws.md",
         DoesNotRun(
             "needs AWS and a published release: `aws::refresh` runs `join --aws` against a fake, and \

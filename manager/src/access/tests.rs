@@ -210,6 +210,8 @@ fn every_rpc_by_every_identity() {
             | "/swarmlet.v1.Cleanup/FindNeeds"
             | "/swarmlet.v1.Notices/Announce"
             | "/swarmlet.v1.Dispatcher/Session"
+            | "/swarmlet.v1.BlobData/Fetch"
+            | "/swarmlet.v1.BlobData/HandOver"
             | "/swarmlet.v1.Bulk/Serve"
             | "/swarmlet.v1.Exec/Serve"
             | "/swarmlet.v1.Logs/PublishLogs" => {

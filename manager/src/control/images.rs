@@ -4,15 +4,19 @@
 //! If the client wants it, the leader resolves the tags of new images before it proposes the command. Its own node's
 //! engine asks the registry (`agent/src/runtime/docker/resolve.rs`), so the same mirrors, certificates and proxies
 //! apply as for pulls. Only the request waits for the registry: `apply` and the deciders never wait for a network.
+//!
+//! No registry is asked about an image that the cluster stores: `core::images::pin` has pinned it before.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use futures_util::future::BoxFuture;
 
+use swarmlet_core::images;
 use swarmlet_core::model::{
     ImageReference, Platform, RegistryAuth, ResolvedImage, ServiceSpec, printable,
 };
+use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
 /// Asks an image's registry about the image. `None` means that there is no registry to ask. An error is the reason for
@@ -29,6 +33,7 @@ pub type ResolveImage = Box<
 /// Asks the registry of an image, for a client that will change many services.
 pub(super) async fn answer(
     resolve: &OnceLock<ResolveImage>,
+    state: &State,
     request: v1::ResolveImageRequest,
 ) -> v1::ImageAnswer {
     let v1::ResolveImageRequest { name, auth } = request;
@@ -37,7 +42,14 @@ pub(super) async fn answer(
         name: name.clone(),
         ..v1::ImageAnswer::default()
     };
-    match ask(resolve, name, auth).await {
+    let found = match images::find(state, &name) {
+        Some(stored) => Ok(Some(ResolvedImage {
+            image: stored.reference(),
+            platforms: stored.content.platforms(),
+        })),
+        None => ask(resolve, name, auth).await,
+    };
+    match found {
         Ok(Some(found)) => {
             let platforms = found.platforms.into_iter();
             let platforms = platforms.map(|Platform { os, arch }| v1::Platform { os, arch });
@@ -98,6 +110,9 @@ impl Images {
         let mut images = Self::default();
         let given = query.auth.map(|auth| RegistryAuth(auth.header));
         for container in &spec.task.containers {
+            if container.stored_image.is_some() {
+                continue;
+            }
             let image = &container.image;
             let auth = given.as_ref().or(container.registry_auth.as_ref());
             // A client without credentials may have been refused although the service has some.
@@ -153,7 +168,10 @@ fn known(spec: &ServiceSpec, image: &str) -> Option<ResolvedImage> {
     };
     let wanted = name(image)?;
     let mut containers = spec.task.containers.iter();
-    let known = containers.find(|container| name(&container.image).as_ref() == Some(&wanted))?;
+    // No registry knows the digest of a stored image.
+    let known = containers.find(|container| {
+        container.stored_image.is_none() && name(&container.image).as_ref() == Some(&wanted)
+    })?;
     Some(ResolvedImage {
         image: known.image.clone(),
         platforms: known.platforms.clone(),

@@ -225,7 +225,8 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ResolveImageRequest>,
     ) -> Answer<v1::ImageAnswer> {
-        let answer = images::answer(&self.resolve_image, request.into_inner());
+        let state = self.raft.state();
+        let answer = images::answer(&self.resolve_image, &state, request.into_inner());
         Ok(Response::new(answer.await))
     }
 

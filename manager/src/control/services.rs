@@ -5,6 +5,7 @@ use tonic::Status;
 
 use swarmlet_core::admission;
 use swarmlet_core::edit::{self, ServiceEdit};
+use swarmlet_core::images;
 use swarmlet_core::model::{MAX_SPEC_BYTES, Service, ServiceSpec, Shared, Task, TaskSpec};
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
@@ -45,6 +46,15 @@ pub(super) fn changed(
             edit::scaled(before, *replicas).map_err(|error| status::of_spec(&error))?
         }
     };
+    // Other changes must not replace tasks because someone has pushed an image with the name of theirs.
+    let names_image = match change {
+        Change::Spec(_) => true,
+        Change::Edit(edit) => edit.set.as_ref().is_some_and(|set| set.image.is_some()),
+        Change::Replicas(_) => false,
+    };
+    if names_image {
+        images::pin(state, Some(before), &mut spec);
+    }
     if !matches!(change, Change::Spec(_)) {
         spec.normalize();
         edit::note_changes_by_hand(before, &mut spec);

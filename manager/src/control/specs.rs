@@ -34,7 +34,8 @@ impl ControlService {
         state: &State,
         request: v1::CreateServiceRequest,
     ) -> Result<(ServiceSpec, Vec<String>), Status> {
-        let spec = required(request.spec, "spec")?.try_into()?;
+        let mut spec: ServiceSpec = required(request.spec, "spec")?.try_into()?;
+        swarmlet_core::images::pin(state, None, &mut spec);
         let mut spec = services::validated(state, self.features, None, spec)?;
         let images = match request.images {
             Some(query) => Images::resolve(&self.resolve_image, query, &spec, None).await,

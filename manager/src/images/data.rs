@@ -165,7 +165,8 @@ async fn upload(store: ImageStore, mut client: Link) -> Result<()> {
     let spread = store.spread((digest, bytes), vec![first.node], Vec::new());
     let (holders, failure) = spread.await;
     let failure = failure.filter(|_| holders.len() < images::COPIES);
-    let warning = failure.map(|error| format!("the cluster has too few copies: {}", error.message()));
+    let warning =
+        failure.map(|error| format!("the cluster has too few copies: {}", error.message()));
     let uploaded = v1::Uploaded {
         copies: holders.len() as u32,
         warning: warning.unwrap_or_default(),

@@ -123,7 +123,9 @@ impl ImageStore {
                 || (chore.is_due(LISTING.0) && (chore.result != Some(false) || is_involved()));
             if is_due && running < MAX_LISTINGS {
                 let (store, id) = (self.clone(), id.clone());
-                chore.start(async move { timeout(LISTING_WAIT, store.compare(&id)).await.ok()?.ok() });
+                chore.start(
+                    async move { timeout(LISTING_WAIT, store.compare(&id)).await.ok()?.ok() },
+                );
                 running += 1;
             }
         }
@@ -158,7 +160,9 @@ impl ImageStore {
             {
                 let (store, bytes, holders) = (self.clone(), blob.bytes, blob.holders.clone());
                 chore.start(async move {
-                    if let (_, Some(error)) = store.spread((digest, bytes), holders, Vec::new()).await {
+                    if let (_, Some(error)) =
+                        store.spread((digest, bytes), holders, Vec::new()).await
+                    {
                         tracing::warn!(%digest, reason = error.message(), "a blob lacks a copy");
                     }
                     None

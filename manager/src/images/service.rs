@@ -26,7 +26,10 @@ type Listing<'a> = (&'a Node, BTreeSet<Digest>, u64);
 
 #[tonic::async_trait]
 impl Images for ImageStore {
-    async fn offer_blobs(&self, request: Request<v1::BlobOffers>) -> Result<Response<v1::BlobNames>> {
+    async fn offer_blobs(
+        &self,
+        request: Request<v1::BlobOffers>,
+    ) -> Result<Response<v1::BlobNames>> {
         let mut offers = BTreeMap::new();
         for offer in &request.get_ref().offers {
             offers.insert(digest(&offer.digest)?, offer.bytes);
@@ -45,9 +48,13 @@ impl Images for ImageStore {
                 nodes.push(self.listing(node));
             }
         }
-        let listings: Vec<Listing<'_>> = Vec::from_iter(join_all(nodes).await.into_iter().flatten());
+        let listings = join_all(nodes).await;
+        let listings: Vec<Listing<'_>> = listings.into_iter().flatten().collect();
         offers.retain(|digest, _| !is_held(&state, &listings, digest));
-        check_room(&listings, offers.values().fold(0, |sum, it| it.saturating_add(sum)))?;
+        check_room(
+            &listings,
+            offers.values().fold(0, |sum, it| it.saturating_add(sum)),
+        )?;
         if !digests.is_empty() {
             let until = self.raft.now().after(LEASE);
             propose::one(&self.raft, command(ImageChange::Lease { digests, until })).await?;
@@ -68,7 +75,10 @@ impl Images for ImageStore {
         Ok(Response::new(v1::ImagePut { reference, changed }))
     }
 
-    async fn list_images(&self, _: Request<v1::ListImagesRequest>) -> Result<Response<v1::ImageList>> {
+    async fn list_images(
+        &self,
+        _: Request<v1::ListImagesRequest>,
+    ) -> Result<Response<v1::ImageList>> {
         let state = self.current().await?;
         Ok(Response::new(list(&state)))
     }
@@ -90,7 +100,10 @@ impl Images for ImageStore {
         self.carry_out(images::prune(&state)).await
     }
 
-    async fn record_copy(&self, request: Request<v1::BlobCopy>) -> Result<Response<v1::CopyRecorded>> {
+    async fn record_copy(
+        &self,
+        request: Request<v1::BlobCopy>,
+    ) -> Result<Response<v1::CopyRecorded>> {
         self.record_here(request.into_inner().try_into()?).await?;
         Ok(Response::new(v1::CopyRecorded {}))
     }

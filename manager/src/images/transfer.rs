@@ -146,7 +146,9 @@ impl ImageStore {
         target: &NodeId,
     ) -> Result<u64> {
         let mut failure = Status::unavailable("no other node has a copy: see `swarmlet doctor`");
-        for source in self.sources(holders)?.iter().filter(|it| *it != target) {
+        let mut sources = self.sources(holders)?;
+        sources.retain(|source| source != target);
+        for source in &sources {
             let mut to = self.connect(target).await?;
             let has = to.offer(digest, bytes).await?;
             if has.is_complete {

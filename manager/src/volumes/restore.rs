@@ -73,7 +73,7 @@ impl Volumes {
         let state = self.current().await;
         let header = opened.header.as_ref();
         match (header.map(|it| it.kind), &request.load) {
-            (Some(sealed::Kind::Cluster), _) => Err(failed(
+            (Some(sealed::Kind::Cluster | sealed::Kind::Images), _) => Err(failed(
                 "this is the backup of a cluster: use `swarmlet cluster restore`",
             )),
             (Some(sealed::Kind::Dump), Some(command)) => {

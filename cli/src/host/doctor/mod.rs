@@ -9,6 +9,7 @@ mod aws;
 mod backups;
 mod engine;
 mod host;
+mod images;
 mod joining;
 mod node;
 mod notifications;

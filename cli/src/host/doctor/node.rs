@@ -173,6 +173,7 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             findings.extend(found.into_iter().map(Finding::elsewhere));
             of_services = check_services(client, &nodes).await;
             of_services.extend(super::private::look(client, &nodes).await);
+            of_services.extend(super::images::look(client).await);
             findings.extend(super::notifications::look(client).await);
         }
         Some(Err(reason)) => findings.push(no_managers(&reason)),
