@@ -11,6 +11,7 @@ mod images;
 
 mod aws;
 mod comparison;
+mod disks;
 mod docker_tools;
 mod facts;
 mod faults;
