@@ -1058,1360 +1058,491 @@ pub mod local_balancer_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A backup, a restore or a move in the replicated state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Operation {
-    #[prost(string, tag = "1")]
-    pub id: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub version: u64,
-    #[prost(enumeration = "OperationKind", tag = "3")]
-    pub kind: i32,
-    #[prost(string, repeated, tag = "4")]
-    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "5")]
-    pub source_id: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "6")]
-    pub target_id: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(enumeration = "OperationPhase", tag = "7")]
-    pub phase: i32,
-    #[prost(uint64, tag = "8")]
-    pub since_ms: u64,
-    #[prost(uint64, tag = "9")]
-    pub renewed_at_ms: u64,
-    #[prost(uint64, tag = "10")]
-    pub held_at_ms: u64,
-    #[prost(uint64, tag = "11")]
-    pub max_stop_ns: u64,
-    #[prost(string, tag = "12")]
-    pub error: ::prost::alloc::string::String,
-    #[prost(bool, tag = "13")]
-    pub is_tidy: bool,
-    #[prost(bool, tag = "180")]
-    pub is_copied: bool,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct OperationStep {
-    #[prost(string, tag = "1")]
-    pub id: ::prost::alloc::string::String,
-    #[prost(enumeration = "OperationAction", tag = "2")]
-    pub action: i32,
-    #[prost(string, tag = "3")]
-    pub error: ::prost::alloc::string::String,
-    #[prost(btree_map = "string, string", tag = "4")]
-    pub identities: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-}
-/// What a manager asks a node to do with a volume. The node answers with a `VolumeReply`, after the body if there is one.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct VolumeRequest {
-    #[prost(string, tag = "20")]
-    pub volume: ::prost::alloc::string::String,
-    /// The identifier of the operation, for requests about staged data.
-    #[prost(string, tag = "21")]
-    pub operation: ::prost::alloc::string::String,
-    /// If present, the request fails unless the node has the volume, and with this identity if that is not empty.
-    #[prost(string, optional, tag = "22")]
-    pub identity: ::core::option::Option<::prost::alloc::string::String>,
-    /// For `stage`: the labels that the volume gets if the node does not have it yet.
-    #[prost(btree_map = "string, string", tag = "23")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// The values are not stored, and a node refuses one that it does not know.
-    #[prost(oneof = "volume_request::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    pub kind: ::core::option::Option<volume_request::Kind>,
-}
-/// Nested message and enum types in `VolumeRequest`.
-pub mod volume_request {
-    /// The values are not stored, and a node refuses one that it does not know.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Kind {
-        /// Counts the files of the volume, if the node has it.
-        #[prost(message, tag = "1")]
-        Measure(super::VolumeNothing),
-        /// Creates an empty place for the data that the operation brings.
-        #[prost(message, tag = "2")]
-        Stage(super::VolumeNothing),
-        /// The node sends the files as a body: those that changed since the last `pack` of this connection.
-        #[prost(message, tag = "3")]
-        Pack(super::VolumePack),
-        /// Packs the volume into a temporary file, for `unspool`.
-        #[prost(message, tag = "4")]
-        Spool(super::VolumeNothing),
-        /// The node sends that file as a body.
-        #[prost(message, tag = "5")]
-        Unspool(super::VolumeNothing),
-        /// The manager sends a body, which the node unpacks into the staged data.
-        #[prost(message, tag = "6")]
-        Unpack(super::VolumeNothing),
-        /// Puts the staged data in the place of the volume's, and keeps the latter. Repeating it changes nothing.
-        #[prost(message, tag = "7")]
-        Install(super::VolumeNothing),
-        /// Removes the staged or the replaced data.
-        #[prost(message, tag = "8")]
-        Tidy(super::VolumeTidy),
-        /// The node sends the output of a command as a body.
-        #[prost(message, tag = "9")]
-        Dump(super::VolumeProgram),
-        /// The manager sends a body. Once that is complete, the node passes it to a command.
-        #[prost(message, tag = "10")]
-        Load(super::VolumeProgram),
-    }
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VolumeNothing {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VolumePack {
-    /// Whether no container may have the volume.
-    #[prost(bool, tag = "1")]
-    pub stopped: bool,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VolumeTidy {
-    /// Whether data that was replaced returns to its place.
-    #[prost(bool, tag = "1")]
-    pub undo: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VolumeProgram {
-    #[prost(string, tag = "1")]
-    pub task_id: ::prost::alloc::string::String,
-    /// For `sh -c`.
-    #[prost(string, tag = "2")]
-    pub command: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct VolumeReply {
-    /// Whether the node has the volume. For `spool`: whether the disk had room.
-    #[prost(bool, tag = "1")]
-    pub exists: bool,
-    #[prost(uint64, tag = "2")]
-    pub files: u64,
-    #[prost(uint64, tag = "3")]
-    pub bytes: u64,
-    /// The free space on the disk of the volume, or of the staged data.
-    #[prost(uint64, tag = "4")]
-    pub free_bytes: u64,
-    /// The identity of the volume after `install`.
-    #[prost(string, tag = "5")]
-    pub identity: ::prost::alloc::string::String,
-    /// Why `install` failed, if it is certain that nothing has changed. After any other failure it must be repeated.
-    #[prost(string, tag = "6")]
-    pub refusal: ::prost::alloc::string::String,
-    /// The labels of the volume, after `measure`.
-    #[prost(btree_map = "string, string", tag = "7")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum OperationKind {
-    Unspecified = 0,
-    Backup = 1,
-    Restore = 2,
-    Move = 3,
-}
-impl OperationKind {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "OPERATION_KIND_UNSPECIFIED",
-            Self::Backup => "OPERATION_KIND_BACKUP",
-            Self::Restore => "OPERATION_KIND_RESTORE",
-            Self::Move => "OPERATION_KIND_MOVE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "OPERATION_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "OPERATION_KIND_BACKUP" => Some(Self::Backup),
-            "OPERATION_KIND_RESTORE" => Some(Self::Restore),
-            "OPERATION_KIND_MOVE" => Some(Self::Move),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum OperationPhase {
-    Unspecified = 0,
-    Preparing = 1,
-    Stopping = 2,
-    Stopped = 3,
-    Installing = 4,
-    Succeeded = 5,
-    Failed = 6,
-}
-impl OperationPhase {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "OPERATION_PHASE_UNSPECIFIED",
-            Self::Preparing => "OPERATION_PHASE_PREPARING",
-            Self::Stopping => "OPERATION_PHASE_STOPPING",
-            Self::Stopped => "OPERATION_PHASE_STOPPED",
-            Self::Installing => "OPERATION_PHASE_INSTALLING",
-            Self::Succeeded => "OPERATION_PHASE_SUCCEEDED",
-            Self::Failed => "OPERATION_PHASE_FAILED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "OPERATION_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
-            "OPERATION_PHASE_PREPARING" => Some(Self::Preparing),
-            "OPERATION_PHASE_STOPPING" => Some(Self::Stopping),
-            "OPERATION_PHASE_STOPPED" => Some(Self::Stopped),
-            "OPERATION_PHASE_INSTALLING" => Some(Self::Installing),
-            "OPERATION_PHASE_SUCCEEDED" => Some(Self::Succeeded),
-            "OPERATION_PHASE_FAILED" => Some(Self::Failed),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum OperationAction {
-    Unspecified = 0,
-    Renew = 1,
-    Hold = 2,
-    Confirm = 3,
-    Install = 4,
-    Succeed = 5,
-    Abort = 6,
-    Abandon = 7,
-    Tidy = 8,
-    Forget = 9,
-}
-impl OperationAction {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "OPERATION_ACTION_UNSPECIFIED",
-            Self::Renew => "OPERATION_ACTION_RENEW",
-            Self::Hold => "OPERATION_ACTION_HOLD",
-            Self::Confirm => "OPERATION_ACTION_CONFIRM",
-            Self::Install => "OPERATION_ACTION_INSTALL",
-            Self::Succeed => "OPERATION_ACTION_SUCCEED",
-            Self::Abort => "OPERATION_ACTION_ABORT",
-            Self::Abandon => "OPERATION_ACTION_ABANDON",
-            Self::Tidy => "OPERATION_ACTION_TIDY",
-            Self::Forget => "OPERATION_ACTION_FORGET",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "OPERATION_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
-            "OPERATION_ACTION_RENEW" => Some(Self::Renew),
-            "OPERATION_ACTION_HOLD" => Some(Self::Hold),
-            "OPERATION_ACTION_CONFIRM" => Some(Self::Confirm),
-            "OPERATION_ACTION_INSTALL" => Some(Self::Install),
-            "OPERATION_ACTION_SUCCEED" => Some(Self::Succeed),
-            "OPERATION_ACTION_ABORT" => Some(Self::Abort),
-            "OPERATION_ACTION_ABANDON" => Some(Self::Abandon),
-            "OPERATION_ACTION_TIDY" => Some(Self::Tidy),
-            "OPERATION_ACTION_FORGET" => Some(Self::Forget),
-            _ => None,
-        }
-    }
-}
-/// One direction of a call is a sequence of messages and bodies. A body is any number of `data`, followed by `end`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(skip_debug)]
-pub struct BulkFrame {
-    #[prost(oneof = "bulk_frame::Kind", tags = "1, 2, 3, 4")]
-    pub kind: ::core::option::Option<bulk_frame::Kind>,
-}
-/// Nested message and enum types in `BulkFrame`.
-pub mod bulk_frame {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    #[prost(skip_debug)]
-    pub enum Kind {
-        /// An encoded message. Its type follows from the call.
-        #[prost(bytes, tag = "1")]
-        Message(::prost::bytes::Bytes),
-        #[prost(bytes, tag = "2")]
-        Data(::prost::bytes::Bytes),
-        #[prost(message, tag = "3")]
-        End(super::BulkEnd),
-        /// The sender gives up, also in the middle of a body. The text is for the user.
-        #[prost(string, tag = "4")]
-        Failure(::prost::alloc::string::String),
-    }
-}
-/// Describes the body that ends here. A manager that passes a body on leaves this unchanged.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BulkEnd {
-    #[prost(uint64, tag = "1")]
-    pub bytes: u64,
-    #[prost(fixed32, tag = "2")]
-    pub crc32: u32,
-}
-/// Asks an agent to call `Serve`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BulkWanted {
-    #[prost(string, tag = "1")]
-    pub ticket: ::prost::alloc::string::String,
-    /// Address and port of the manager.
-    #[prost(string, tag = "2")]
-    pub address: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BulkInvitation {
-    #[prost(string, tag = "1")]
-    pub node_id: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "2")]
-    pub wanted: ::core::option::Option<BulkWanted>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BulkInvited {
-    /// Whether the agent has a session with this manager and received the ticket.
-    #[prost(bool, tag = "1")]
-    pub told: bool,
-}
-/// What a manager asks of a node. Each kind of data has one entry.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BulkRequest {
-    #[prost(oneof = "bulk_request::Kind", tags = "1")]
-    pub kind: ::core::option::Option<bulk_request::Kind>,
-}
-/// Nested message and enum types in `BulkRequest`.
-pub mod bulk_request {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Kind {
-        #[prost(message, tag = "1")]
-        Volume(super::VolumeRequest),
-    }
-}
-/// Generated client implementations.
-pub mod bulk_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Carries large amounts of data between a manager and a node, on a separate connection. The node connects when it gets
-    /// a ticket over its session, as for `Exec`. Data between two nodes passes through the manager that issued both tickets.
-    #[derive(Debug, Clone)]
-    pub struct BulkClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl BulkClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> BulkClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> BulkClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            BulkClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Forwards a ticket to an agent that has its session with another manager.
-        pub async fn invite(
-            &mut self,
-            request: impl tonic::IntoRequest<super::BulkInvitation>,
-        ) -> std::result::Result<tonic::Response<super::BulkInvited>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Invite");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Invite"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
-        pub async fn serve(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Serve");
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Serve"));
-            self.inner.streaming(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod bulk_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with BulkServer.
-    #[async_trait]
-    pub trait Bulk: std::marker::Send + std::marker::Sync + 'static {
-        /// Forwards a ticket to an agent that has its session with another manager.
-        async fn invite(
-            &self,
-            request: tonic::Request<super::BulkInvitation>,
-        ) -> std::result::Result<tonic::Response<super::BulkInvited>, tonic::Status>;
-        /// Server streaming response type for the Serve method.
-        type ServeStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
-        async fn serve(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
-        ) -> std::result::Result<tonic::Response<Self::ServeStream>, tonic::Status>;
-    }
-    /// Carries large amounts of data between a manager and a node, on a separate connection. The node connects when it gets
-    /// a ticket over its session, as for `Exec`. Data between two nodes passes through the manager that issued both tickets.
-    #[derive(Debug)]
-    pub struct BulkServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> BulkServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for BulkServer<T>
-    where
-        T: Bulk,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/swarmlet.v1.Bulk/Invite" => {
-                    #[allow(non_camel_case_types)]
-                    struct InviteSvc<T: Bulk>(pub Arc<T>);
-                    impl<T: Bulk> tonic::server::UnaryService<super::BulkInvitation>
-                    for InviteSvc<T> {
-                        type Response = super::BulkInvited;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::BulkInvitation>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bulk>::invite(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InviteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarmlet.v1.Bulk/Serve" => {
-                    #[allow(non_camel_case_types)]
-                    struct ServeSvc<T: Bulk>(pub Arc<T>);
-                    impl<T: Bulk> tonic::server::StreamingService<super::BulkFrame>
-                    for ServeSvc<T> {
-                        type Response = super::BulkFrame;
-                        type ResponseStream = T::ServeStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bulk>::serve(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ServeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for BulkServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarmlet.v1.Bulk";
-    impl<T> tonic::server::NamedService for BulkServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-/// From the client to the command.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(skip_debug)]
-pub struct ExecInput {
-    #[prost(oneof = "exec_input::Kind", tags = "1, 2, 3, 4, 130, 131, 132, 133")]
-    pub kind: ::core::option::Option<exec_input::Kind>,
-}
-/// Nested message and enum types in `ExecInput`.
-pub mod exec_input {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    #[prost(skip_debug)]
-    pub enum Kind {
-        #[prost(message, tag = "1")]
-        Start(super::ExecStart),
-        /// Bytes for the standard input.
-        #[prost(bytes, tag = "2")]
-        Data(::prost::bytes::Bytes),
-        /// The end of the standard input. A terminal has none: engines would close the output as well.
-        #[prost(message, tag = "3")]
-        End(super::ExecInputEnd),
-        /// The terminal has another size.
-        #[prost(message, tag = "4")]
-        Size(super::TerminalSize),
-        /// The first message of a copy, in place of `start`: a target as in `ExecStart`. Its container may have stopped.
-        #[prost(string, tag = "130")]
-        Copy(::prost::alloc::string::String),
-        /// Asks for the `path` message about this path.
-        #[prost(string, tag = "131")]
-        Inspect(::prost::alloc::string::String),
-        /// Asks for a tar archive of this path.
-        #[prost(string, tag = "132")]
-        Download(::prost::alloc::string::String),
-        #[prost(message, tag = "133")]
-        Upload(super::CopyUpload),
-    }
-}
-/// Announces a tar archive for the container.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopyUpload {
-    /// The existing directory in which it is unpacked.
-    #[prost(string, tag = "1")]
-    pub directory: ::prost::alloc::string::String,
-    /// Whether the files get the container's user as their owner.
-    #[prost(bool, tag = "2")]
-    pub for_container_user: bool,
-}
-/// What a path in a container is.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopyPath {
-    #[prost(bool, tag = "1")]
-    pub exists: bool,
-    #[prost(bool, tag = "2")]
-    pub is_directory: bool,
-    /// Of a symbolic link: the absolute path at the end of all links.
-    #[prost(string, tag = "3")]
-    pub link_target: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(skip_debug)]
-pub struct ExecStart {
-    /// Identifier, prefix of an identifier, or name of a service or a task. The agent gets the identifier of the task.
-    #[prost(string, tag = "1")]
-    pub target: ::prost::alloc::string::String,
-    #[prost(string, repeated, tag = "2")]
-    pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Additional variables, each `NAME=VALUE`.
-    #[prost(string, repeated, tag = "3")]
-    pub env: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// `user\[:group\]`. Absent: the user of the container.
-    #[prost(string, optional, tag = "4")]
+pub struct ContainerSettings {
+    #[prost(string, optional, tag = "1")]
+    pub hostname: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
     pub user: ::core::option::Option<::prost::alloc::string::String>,
-    /// Absent: the working directory of the container.
-    #[prost(string, optional, tag = "5")]
+    #[prost(string, optional, tag = "3")]
     pub workdir: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(bool, tag = "6")]
-    pub privileged: bool,
-    /// Whether the client sends standard input.
-    #[prost(bool, tag = "7")]
-    pub input: bool,
-    /// Present: the command gets a terminal of this size.
-    #[prost(message, optional, tag = "8")]
-    pub terminal: ::core::option::Option<TerminalSize>,
+    #[prost(string, optional, tag = "4")]
+    pub stop_signal: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "5")]
+    pub stop_grace_period_ns: ::core::option::Option<u64>,
+    #[prost(enumeration = "UnhealthyAction", optional, tag = "6")]
+    pub unhealthy_action: ::core::option::Option<i32>,
+    #[prost(string, optional, tag = "190")]
+    pub domainname: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// In characters; zero: unknown.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TerminalSize {
-    #[prost(uint32, tag = "1")]
-    pub rows: u32,
-    #[prost(uint32, tag = "2")]
-    pub columns: u32,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExecInputEnd {}
-/// From the command to the client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExecOutput {
-    #[prost(oneof = "exec_output::Kind", tags = "1, 2, 3, 4, 5, 6, 130")]
-    pub kind: ::core::option::Option<exec_output::Kind>,
+pub struct EngineSettings {
+    #[prost(bool, optional, tag = "1")]
+    pub init: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "2")]
+    pub tty: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "3")]
+    pub open_stdin: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "4")]
+    pub read_only: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "5")]
+    pub privileged: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "20")]
+    pub docker_socket: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "6")]
+    pub shm_size: ::core::option::Option<u64>,
+    #[prost(sint32, optional, tag = "7")]
+    pub oom_score_adj: ::core::option::Option<i32>,
+    #[prost(string, optional, tag = "8")]
+    pub ipc: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "9")]
+    pub pid: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "10")]
+    pub userns: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "11")]
+    pub runtime: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// Nested message and enum types in `ExecOutput`.
-pub mod exec_output {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Kind {
-        /// Identifies the request that an agent answers.
-        #[prost(string, tag = "1")]
-        Ticket(::prost::alloc::string::String),
-        /// The manager's first message to the client.
-        #[prost(message, tag = "2")]
-        Place(super::ExecPlace),
-        #[prost(bytes, tag = "3")]
-        Stdout(::prost::bytes::Bytes),
-        #[prost(bytes, tag = "4")]
-        Stderr(::prost::bytes::Bytes),
-        /// The last message, if the command was started.
-        #[prost(message, tag = "5")]
-        End(super::ExecEnd),
-        /// The last message, if the command could not be started or its end is unknown.
-        #[prost(string, tag = "6")]
-        Failure(::prost::alloc::string::String),
-        #[prost(message, tag = "130")]
-        Path(super::CopyPath),
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthTiming {
+    #[prost(uint64, optional, tag = "1")]
+    pub interval_ns: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub timeout_ns: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub start_period_ns: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub start_interval_ns: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "4")]
+    pub retries: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTiming {
+    #[prost(uint64, optional, tag = "1")]
+    pub interval_ns: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub timeout_ns: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "3")]
+    pub rise: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub fall: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "5")]
+    pub start_period_ns: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "6")]
+    pub host: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestartPolicy {
+    #[prost(enumeration = "RestartCondition", optional, tag = "1")]
+    pub condition: ::core::option::Option<i32>,
+    #[prost(uint64, optional, tag = "2")]
+    pub delay_ns: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "3")]
+    pub max_attempts: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "4")]
+    pub window_ns: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LbConfig {
+    #[prost(enumeration = "LbPolicy", optional, tag = "1")]
+    pub policy: ::core::option::Option<i32>,
+    #[prost(bool, optional, tag = "2")]
+    pub prefer_local: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "3")]
+    pub drain_timeout_ns: ::core::option::Option<u64>,
+    #[prost(enumeration = "EndpointMode", optional, tag = "400")]
+    pub endpoint_mode: ::core::option::Option<i32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateConfig {
+    #[prost(uint32, optional, tag = "1")]
+    pub parallelism: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "2")]
+    pub delay_ns: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub monitor_ns: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "4")]
+    pub max_failure_ratio: ::core::option::Option<u32>,
+    #[prost(enumeration = "FailureAction", optional, tag = "5")]
+    pub failure_action: ::core::option::Option<i32>,
+    #[prost(enumeration = "UpdateOrder", optional, tag = "6")]
+    pub order: ::core::option::Option<i32>,
+    #[prost(uint32, optional, tag = "7")]
+    pub min_healthy_percent: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "8")]
+    pub max_percent: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "9")]
+    pub progress_deadline_ns: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum UnhealthyAction {
+    Unspecified = 0,
+    Restart = 1,
+    Eject = 2,
+}
+impl UnhealthyAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "UNHEALTHY_ACTION_UNSPECIFIED",
+            Self::Restart => "UNHEALTHY_ACTION_RESTART",
+            Self::Eject => "UNHEALTHY_ACTION_EJECT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UNHEALTHY_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "UNHEALTHY_ACTION_RESTART" => Some(Self::Restart),
+            "UNHEALTHY_ACTION_EJECT" => Some(Self::Eject),
+            _ => None,
+        }
     }
 }
-/// Where the command runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RestartCondition {
+    Unspecified = 0,
+    Any = 1,
+    OnFailure = 2,
+    None = 3,
+}
+impl RestartCondition {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RESTART_CONDITION_UNSPECIFIED",
+            Self::Any => "RESTART_CONDITION_ANY",
+            Self::OnFailure => "RESTART_CONDITION_ON_FAILURE",
+            Self::None => "RESTART_CONDITION_NONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RESTART_CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
+            "RESTART_CONDITION_ANY" => Some(Self::Any),
+            "RESTART_CONDITION_ON_FAILURE" => Some(Self::OnFailure),
+            "RESTART_CONDITION_NONE" => Some(Self::None),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum LbPolicy {
+    Unspecified = 0,
+    RoundRobin = 1,
+    LeastConn = 2,
+    SourceHash = 3,
+}
+impl LbPolicy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "LB_POLICY_UNSPECIFIED",
+            Self::RoundRobin => "LB_POLICY_ROUND_ROBIN",
+            Self::LeastConn => "LB_POLICY_LEAST_CONN",
+            Self::SourceHash => "LB_POLICY_SOURCE_HASH",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LB_POLICY_UNSPECIFIED" => Some(Self::Unspecified),
+            "LB_POLICY_ROUND_ROBIN" => Some(Self::RoundRobin),
+            "LB_POLICY_LEAST_CONN" => Some(Self::LeastConn),
+            "LB_POLICY_SOURCE_HASH" => Some(Self::SourceHash),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum EndpointMode {
+    Unspecified = 0,
+    Vip = 1,
+    Dnsrr = 2,
+}
+impl EndpointMode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ENDPOINT_MODE_UNSPECIFIED",
+            Self::Vip => "ENDPOINT_MODE_VIP",
+            Self::Dnsrr => "ENDPOINT_MODE_DNSRR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ENDPOINT_MODE_UNSPECIFIED" => Some(Self::Unspecified),
+            "ENDPOINT_MODE_VIP" => Some(Self::Vip),
+            "ENDPOINT_MODE_DNSRR" => Some(Self::Dnsrr),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FailureAction {
+    Unspecified = 0,
+    Pause = 1,
+    Continue = 2,
+    Rollback = 3,
+}
+impl FailureAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FAILURE_ACTION_UNSPECIFIED",
+            Self::Pause => "FAILURE_ACTION_PAUSE",
+            Self::Continue => "FAILURE_ACTION_CONTINUE",
+            Self::Rollback => "FAILURE_ACTION_ROLLBACK",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FAILURE_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "FAILURE_ACTION_PAUSE" => Some(Self::Pause),
+            "FAILURE_ACTION_CONTINUE" => Some(Self::Continue),
+            "FAILURE_ACTION_ROLLBACK" => Some(Self::Rollback),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum UpdateOrder {
+    Unspecified = 0,
+    StopFirst = 1,
+    StartFirst = 2,
+}
+impl UpdateOrder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "UPDATE_ORDER_UNSPECIFIED",
+            Self::StopFirst => "UPDATE_ORDER_STOP_FIRST",
+            Self::StartFirst => "UPDATE_ORDER_START_FIRST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UPDATE_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "UPDATE_ORDER_STOP_FIRST" => Some(Self::StopFirst),
+            "UPDATE_ORDER_START_FIRST" => Some(Self::StartFirst),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Strategy {
+    Unspecified = 0,
+    Spread = 1,
+    Binpack = 2,
+}
+impl Strategy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STRATEGY_UNSPECIFIED",
+            Self::Spread => "STRATEGY_SPREAD",
+            Self::Binpack => "STRATEGY_BINPACK",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STRATEGY_UNSPECIFIED" => Some(Self::Unspecified),
+            "STRATEGY_SPREAD" => Some(Self::Spread),
+            "STRATEGY_BINPACK" => Some(Self::Binpack),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EngineOptions {
+    #[prost(string, repeated, tag = "1")]
+    pub cap_add: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub cap_drop: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub devices: ::prost::alloc::vec::Vec<Device>,
+    #[prost(message, repeated, tag = "5")]
+    pub gpus: ::prost::alloc::vec::Vec<DeviceRequest>,
+    #[prost(message, optional, tag = "6")]
+    pub dns: ::core::option::Option<DnsConfig>,
+    #[prost(message, repeated, tag = "7")]
+    pub hosts: ::prost::alloc::vec::Vec<ExtraHost>,
+    #[prost(string, repeated, tag = "8")]
+    pub security: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(btree_map = "string, string", tag = "9")]
+    pub sysctls: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(message, repeated, tag = "10")]
+    pub ulimits: ::prost::alloc::vec::Vec<Ulimit>,
+    #[prost(message, optional, tag = "11")]
+    pub settings: ::core::option::Option<EngineSettings>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExecPlace {
-    /// `service.slot`.
+pub struct Device {
     #[prost(string, tag = "1")]
-    pub task_name: ::prost::alloc::string::String,
+    pub source: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
-    pub hostname: ::prost::alloc::string::String,
-    /// How many tasks the manager could choose from.
-    #[prost(uint32, tag = "3")]
-    pub candidates: u32,
+    pub target: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub permissions: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExecEnd {
-    /// Absent: the command still runs, without its output.
-    #[prost(int32, optional, tag = "1")]
-    pub code: ::core::option::Option<i32>,
-}
-/// A request to an agent to run a command. The command follows on the agent's own connection.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExecWanted {
-    /// Identifies the request.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeviceRequest {
     #[prost(string, tag = "1")]
-    pub ticket: ::prost::alloc::string::String,
-    /// Address and port of the manager that has the client.
+    pub driver: ::prost::alloc::string::String,
+    /// Absent: the devices with these identifiers, or all.
+    #[prost(uint64, optional, tag = "2")]
+    pub count: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "3")]
+    pub device_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub capabilities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub options: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DnsConfig {
+    #[prost(string, repeated, tag = "1")]
+    pub nameservers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub search: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtraHost {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
 }
+/// -1 means no limit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AskAgentRequest {
+pub struct Ulimit {
     #[prost(string, tag = "1")]
-    pub node_id: ::prost::alloc::string::String,
+    pub name: ::prost::alloc::string::String,
+    #[prost(sint64, tag = "2")]
+    pub hard: i64,
+    #[prost(sint64, tag = "3")]
+    pub soft: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MountOptions {
+    #[prost(message, optional, tag = "1")]
+    pub bind: ::core::option::Option<BindOptions>,
     #[prost(message, optional, tag = "2")]
-    pub wanted: ::core::option::Option<ExecWanted>,
+    pub volume: ::core::option::Option<VolumeOptions>,
+    #[prost(message, optional, tag = "3")]
+    pub tmpfs: ::core::option::Option<TmpfsOptions>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AskAgentResponse {
-    /// Whether the agent has a session with this manager and received the request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BindOptions {
+    #[prost(string, tag = "1")]
+    pub propagation: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub non_recursive: bool,
+    #[prost(bool, tag = "3")]
+    pub create_source: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeOptions {
     #[prost(bool, tag = "1")]
-    pub told: bool,
+    pub no_copy: bool,
+    #[prost(string, tag = "2")]
+    pub subpath: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(message, optional, tag = "4")]
+    pub driver: ::core::option::Option<VolumeDriver>,
 }
-/// Generated client implementations.
-pub mod exec_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Runs commands in the containers of tasks, on any node:
-    ///
-    /// command line ◀──Run──▶ any manager ──(session, AskAgent)──▶ agent of the task's node
-    /// ▲                                  │
-    /// └──────────────Serve───────────────┘
-    ///
-    /// Managers never connect to agents. The manager sends a ticket over the agent's session. The agent then opens a
-    /// separate connection to the requesting manager, which passes the messages on in both directions.
-    ///
-    /// Files take the same way. The client then sends `copy`, any number of `inspect`, and one `download` or `upload`. The
-    /// archive of a download is `stdout`; that of an upload is `data`, followed by `end`.
-    #[derive(Debug, Clone)]
-    pub struct ExecClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ExecClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> ExecClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ExecClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ExecClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Runs one command. The first message of the client is `start`. The call ends with the command. Every manager
-        /// handles this call itself. Callers over the network: only managers.
-        pub async fn run(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ExecInput>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExecOutput>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Run");
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Run"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Forwards a request to an agent that has its session with another manager.
-        pub async fn ask_agent(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AskAgentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AskAgentResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Exec/AskAgent",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "AskAgent"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
-        /// disconnected, or when it has received the end of the command.
-        pub async fn serve(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ExecOutput>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExecInput>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Serve");
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Serve"));
-            self.inner.streaming(req, path, codec).await
-        }
-    }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeDriver {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub options: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
-/// Generated server implementations.
-pub mod exec_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ExecServer.
-    #[async_trait]
-    pub trait Exec: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Run method.
-        type RunStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExecOutput, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Runs one command. The first message of the client is `start`. The call ends with the command. Every manager
-        /// handles this call itself. Callers over the network: only managers.
-        async fn run(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::ExecInput>>,
-        ) -> std::result::Result<tonic::Response<Self::RunStream>, tonic::Status>;
-        /// Forwards a request to an agent that has its session with another manager.
-        async fn ask_agent(
-            &self,
-            request: tonic::Request<super::AskAgentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AskAgentResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the Serve method.
-        type ServeStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExecInput, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
-        /// disconnected, or when it has received the end of the command.
-        async fn serve(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::ExecOutput>>,
-        ) -> std::result::Result<tonic::Response<Self::ServeStream>, tonic::Status>;
-    }
-    /// Runs commands in the containers of tasks, on any node:
-    ///
-    /// command line ◀──Run──▶ any manager ──(session, AskAgent)──▶ agent of the task's node
-    /// ▲                                  │
-    /// └──────────────Serve───────────────┘
-    ///
-    /// Managers never connect to agents. The manager sends a ticket over the agent's session. The agent then opens a
-    /// separate connection to the requesting manager, which passes the messages on in both directions.
-    ///
-    /// Files take the same way. The client then sends `copy`, any number of `inspect`, and one `download` or `upload`. The
-    /// archive of a download is `stdout`; that of an upload is `data`, followed by `end`.
-    #[derive(Debug)]
-    pub struct ExecServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ExecServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ExecServer<T>
-    where
-        T: Exec,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/swarmlet.v1.Exec/Run" => {
-                    #[allow(non_camel_case_types)]
-                    struct RunSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::StreamingService<super::ExecInput>
-                    for RunSvc<T> {
-                        type Response = super::ExecOutput;
-                        type ResponseStream = T::RunStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ExecInput>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Exec>::run(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RunSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarmlet.v1.Exec/AskAgent" => {
-                    #[allow(non_camel_case_types)]
-                    struct AskAgentSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::UnaryService<super::AskAgentRequest>
-                    for AskAgentSvc<T> {
-                        type Response = super::AskAgentResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AskAgentRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Exec>::ask_agent(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AskAgentSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarmlet.v1.Exec/Serve" => {
-                    #[allow(non_camel_case_types)]
-                    struct ServeSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::StreamingService<super::ExecOutput>
-                    for ServeSvc<T> {
-                        type Response = super::ExecInput;
-                        type ResponseStream = T::ServeStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ExecOutput>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Exec>::serve(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ServeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for ExecServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarmlet.v1.Exec";
-    impl<T> tonic::server::NamedService for ExecServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TmpfsOptions {
+    /// Zero: no limit.
+    #[prost(uint64, tag = "1")]
+    pub size_bytes: u64,
+    #[prost(uint32, optional, tag = "2")]
+    pub mode: ::core::option::Option<u32>,
+    #[prost(string, repeated, tag = "3")]
+    pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EngineEdit {
+    #[prost(message, optional, tag = "1")]
+    pub remove: ::core::option::Option<EngineKeys>,
+    #[prost(message, optional, tag = "2")]
+    pub add: ::core::option::Option<EngineOptions>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EngineKeys {
+    #[prost(string, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub devices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to remove all.
+    #[prost(bool, tag = "3")]
+    pub gpus: bool,
+    #[prost(message, optional, tag = "4")]
+    pub dns: ::core::option::Option<DnsConfig>,
+    #[prost(string, repeated, tag = "5")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub security: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "7")]
+    pub sysctls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "8")]
+    pub ulimits: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogQuery {
@@ -3133,492 +2264,6 @@ pub mod logs_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ContainerSettings {
-    #[prost(string, optional, tag = "1")]
-    pub hostname: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "2")]
-    pub user: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "3")]
-    pub workdir: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "4")]
-    pub stop_signal: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(uint64, optional, tag = "5")]
-    pub stop_grace_period_ns: ::core::option::Option<u64>,
-    #[prost(enumeration = "UnhealthyAction", optional, tag = "6")]
-    pub unhealthy_action: ::core::option::Option<i32>,
-    #[prost(string, optional, tag = "190")]
-    pub domainname: ::core::option::Option<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EngineSettings {
-    #[prost(bool, optional, tag = "1")]
-    pub init: ::core::option::Option<bool>,
-    #[prost(bool, optional, tag = "2")]
-    pub tty: ::core::option::Option<bool>,
-    #[prost(bool, optional, tag = "3")]
-    pub open_stdin: ::core::option::Option<bool>,
-    #[prost(bool, optional, tag = "4")]
-    pub read_only: ::core::option::Option<bool>,
-    #[prost(bool, optional, tag = "5")]
-    pub privileged: ::core::option::Option<bool>,
-    #[prost(bool, optional, tag = "20")]
-    pub docker_socket: ::core::option::Option<bool>,
-    #[prost(uint64, optional, tag = "6")]
-    pub shm_size: ::core::option::Option<u64>,
-    #[prost(sint32, optional, tag = "7")]
-    pub oom_score_adj: ::core::option::Option<i32>,
-    #[prost(string, optional, tag = "8")]
-    pub ipc: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "9")]
-    pub pid: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "10")]
-    pub userns: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, optional, tag = "11")]
-    pub runtime: ::core::option::Option<::prost::alloc::string::String>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HealthTiming {
-    #[prost(uint64, optional, tag = "1")]
-    pub interval_ns: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "2")]
-    pub timeout_ns: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "3")]
-    pub start_period_ns: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "5")]
-    pub start_interval_ns: ::core::option::Option<u64>,
-    #[prost(uint32, optional, tag = "4")]
-    pub retries: ::core::option::Option<u32>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CheckTiming {
-    #[prost(uint64, optional, tag = "1")]
-    pub interval_ns: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "2")]
-    pub timeout_ns: ::core::option::Option<u64>,
-    #[prost(uint32, optional, tag = "3")]
-    pub rise: ::core::option::Option<u32>,
-    #[prost(uint32, optional, tag = "4")]
-    pub fall: ::core::option::Option<u32>,
-    #[prost(uint64, optional, tag = "5")]
-    pub start_period_ns: ::core::option::Option<u64>,
-    #[prost(string, optional, tag = "6")]
-    pub host: ::core::option::Option<::prost::alloc::string::String>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RestartPolicy {
-    #[prost(enumeration = "RestartCondition", optional, tag = "1")]
-    pub condition: ::core::option::Option<i32>,
-    #[prost(uint64, optional, tag = "2")]
-    pub delay_ns: ::core::option::Option<u64>,
-    #[prost(uint32, optional, tag = "3")]
-    pub max_attempts: ::core::option::Option<u32>,
-    #[prost(uint64, optional, tag = "4")]
-    pub window_ns: ::core::option::Option<u64>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LbConfig {
-    #[prost(enumeration = "LbPolicy", optional, tag = "1")]
-    pub policy: ::core::option::Option<i32>,
-    #[prost(bool, optional, tag = "2")]
-    pub prefer_local: ::core::option::Option<bool>,
-    #[prost(uint64, optional, tag = "3")]
-    pub drain_timeout_ns: ::core::option::Option<u64>,
-    #[prost(enumeration = "EndpointMode", optional, tag = "400")]
-    pub endpoint_mode: ::core::option::Option<i32>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct UpdateConfig {
-    #[prost(uint32, optional, tag = "1")]
-    pub parallelism: ::core::option::Option<u32>,
-    #[prost(uint64, optional, tag = "2")]
-    pub delay_ns: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "3")]
-    pub monitor_ns: ::core::option::Option<u64>,
-    #[prost(uint32, optional, tag = "4")]
-    pub max_failure_ratio: ::core::option::Option<u32>,
-    #[prost(enumeration = "FailureAction", optional, tag = "5")]
-    pub failure_action: ::core::option::Option<i32>,
-    #[prost(enumeration = "UpdateOrder", optional, tag = "6")]
-    pub order: ::core::option::Option<i32>,
-    #[prost(uint32, optional, tag = "7")]
-    pub min_healthy_percent: ::core::option::Option<u32>,
-    #[prost(uint32, optional, tag = "8")]
-    pub max_percent: ::core::option::Option<u32>,
-    #[prost(uint64, optional, tag = "9")]
-    pub progress_deadline_ns: ::core::option::Option<u64>,
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum UnhealthyAction {
-    Unspecified = 0,
-    Restart = 1,
-    Eject = 2,
-}
-impl UnhealthyAction {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "UNHEALTHY_ACTION_UNSPECIFIED",
-            Self::Restart => "UNHEALTHY_ACTION_RESTART",
-            Self::Eject => "UNHEALTHY_ACTION_EJECT",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "UNHEALTHY_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
-            "UNHEALTHY_ACTION_RESTART" => Some(Self::Restart),
-            "UNHEALTHY_ACTION_EJECT" => Some(Self::Eject),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum RestartCondition {
-    Unspecified = 0,
-    Any = 1,
-    OnFailure = 2,
-    None = 3,
-}
-impl RestartCondition {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "RESTART_CONDITION_UNSPECIFIED",
-            Self::Any => "RESTART_CONDITION_ANY",
-            Self::OnFailure => "RESTART_CONDITION_ON_FAILURE",
-            Self::None => "RESTART_CONDITION_NONE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "RESTART_CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
-            "RESTART_CONDITION_ANY" => Some(Self::Any),
-            "RESTART_CONDITION_ON_FAILURE" => Some(Self::OnFailure),
-            "RESTART_CONDITION_NONE" => Some(Self::None),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum LbPolicy {
-    Unspecified = 0,
-    RoundRobin = 1,
-    LeastConn = 2,
-    SourceHash = 3,
-}
-impl LbPolicy {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "LB_POLICY_UNSPECIFIED",
-            Self::RoundRobin => "LB_POLICY_ROUND_ROBIN",
-            Self::LeastConn => "LB_POLICY_LEAST_CONN",
-            Self::SourceHash => "LB_POLICY_SOURCE_HASH",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "LB_POLICY_UNSPECIFIED" => Some(Self::Unspecified),
-            "LB_POLICY_ROUND_ROBIN" => Some(Self::RoundRobin),
-            "LB_POLICY_LEAST_CONN" => Some(Self::LeastConn),
-            "LB_POLICY_SOURCE_HASH" => Some(Self::SourceHash),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum EndpointMode {
-    Unspecified = 0,
-    Vip = 1,
-    Dnsrr = 2,
-}
-impl EndpointMode {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "ENDPOINT_MODE_UNSPECIFIED",
-            Self::Vip => "ENDPOINT_MODE_VIP",
-            Self::Dnsrr => "ENDPOINT_MODE_DNSRR",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "ENDPOINT_MODE_UNSPECIFIED" => Some(Self::Unspecified),
-            "ENDPOINT_MODE_VIP" => Some(Self::Vip),
-            "ENDPOINT_MODE_DNSRR" => Some(Self::Dnsrr),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum FailureAction {
-    Unspecified = 0,
-    Pause = 1,
-    Continue = 2,
-    Rollback = 3,
-}
-impl FailureAction {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "FAILURE_ACTION_UNSPECIFIED",
-            Self::Pause => "FAILURE_ACTION_PAUSE",
-            Self::Continue => "FAILURE_ACTION_CONTINUE",
-            Self::Rollback => "FAILURE_ACTION_ROLLBACK",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "FAILURE_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
-            "FAILURE_ACTION_PAUSE" => Some(Self::Pause),
-            "FAILURE_ACTION_CONTINUE" => Some(Self::Continue),
-            "FAILURE_ACTION_ROLLBACK" => Some(Self::Rollback),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum UpdateOrder {
-    Unspecified = 0,
-    StopFirst = 1,
-    StartFirst = 2,
-}
-impl UpdateOrder {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "UPDATE_ORDER_UNSPECIFIED",
-            Self::StopFirst => "UPDATE_ORDER_STOP_FIRST",
-            Self::StartFirst => "UPDATE_ORDER_START_FIRST",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "UPDATE_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
-            "UPDATE_ORDER_STOP_FIRST" => Some(Self::StopFirst),
-            "UPDATE_ORDER_START_FIRST" => Some(Self::StartFirst),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Strategy {
-    Unspecified = 0,
-    Spread = 1,
-    Binpack = 2,
-}
-impl Strategy {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "STRATEGY_UNSPECIFIED",
-            Self::Spread => "STRATEGY_SPREAD",
-            Self::Binpack => "STRATEGY_BINPACK",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "STRATEGY_UNSPECIFIED" => Some(Self::Unspecified),
-            "STRATEGY_SPREAD" => Some(Self::Spread),
-            "STRATEGY_BINPACK" => Some(Self::Binpack),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct EngineOptions {
-    #[prost(string, repeated, tag = "1")]
-    pub cap_add: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "2")]
-    pub cap_drop: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "3")]
-    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(message, repeated, tag = "4")]
-    pub devices: ::prost::alloc::vec::Vec<Device>,
-    #[prost(message, repeated, tag = "5")]
-    pub gpus: ::prost::alloc::vec::Vec<DeviceRequest>,
-    #[prost(message, optional, tag = "6")]
-    pub dns: ::core::option::Option<DnsConfig>,
-    #[prost(message, repeated, tag = "7")]
-    pub hosts: ::prost::alloc::vec::Vec<ExtraHost>,
-    #[prost(string, repeated, tag = "8")]
-    pub security: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(btree_map = "string, string", tag = "9")]
-    pub sysctls: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    #[prost(message, repeated, tag = "10")]
-    pub ulimits: ::prost::alloc::vec::Vec<Ulimit>,
-    #[prost(message, optional, tag = "11")]
-    pub settings: ::core::option::Option<EngineSettings>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Device {
-    #[prost(string, tag = "1")]
-    pub source: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub target: ::prost::alloc::string::String,
-    #[prost(string, tag = "3")]
-    pub permissions: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DeviceRequest {
-    #[prost(string, tag = "1")]
-    pub driver: ::prost::alloc::string::String,
-    /// Absent: the devices with these identifiers, or all.
-    #[prost(uint64, optional, tag = "2")]
-    pub count: ::core::option::Option<u64>,
-    #[prost(string, repeated, tag = "3")]
-    pub device_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "4")]
-    pub capabilities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(btree_map = "string, string", tag = "5")]
-    pub options: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DnsConfig {
-    #[prost(string, repeated, tag = "1")]
-    pub nameservers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "2")]
-    pub search: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "3")]
-    pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExtraHost {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub address: ::prost::alloc::string::String,
-}
-/// -1 means no limit.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Ulimit {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(sint64, tag = "2")]
-    pub hard: i64,
-    #[prost(sint64, tag = "3")]
-    pub soft: i64,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct MountOptions {
-    #[prost(message, optional, tag = "1")]
-    pub bind: ::core::option::Option<BindOptions>,
-    #[prost(message, optional, tag = "2")]
-    pub volume: ::core::option::Option<VolumeOptions>,
-    #[prost(message, optional, tag = "3")]
-    pub tmpfs: ::core::option::Option<TmpfsOptions>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BindOptions {
-    #[prost(string, tag = "1")]
-    pub propagation: ::prost::alloc::string::String,
-    #[prost(bool, tag = "2")]
-    pub non_recursive: bool,
-    #[prost(bool, tag = "3")]
-    pub create_source: bool,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct VolumeOptions {
-    #[prost(bool, tag = "1")]
-    pub no_copy: bool,
-    #[prost(string, tag = "2")]
-    pub subpath: ::prost::alloc::string::String,
-    #[prost(btree_map = "string, string", tag = "3")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    #[prost(message, optional, tag = "4")]
-    pub driver: ::core::option::Option<VolumeDriver>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct VolumeDriver {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(btree_map = "string, string", tag = "2")]
-    pub options: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TmpfsOptions {
-    /// Zero: no limit.
-    #[prost(uint64, tag = "1")]
-    pub size_bytes: u64,
-    #[prost(uint32, optional, tag = "2")]
-    pub mode: ::core::option::Option<u32>,
-    #[prost(string, repeated, tag = "3")]
-    pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct EngineEdit {
-    #[prost(message, optional, tag = "1")]
-    pub remove: ::core::option::Option<EngineKeys>,
-    #[prost(message, optional, tag = "2")]
-    pub add: ::core::option::Option<EngineOptions>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EngineKeys {
-    #[prost(string, repeated, tag = "1")]
-    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "2")]
-    pub devices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether to remove all.
-    #[prost(bool, tag = "3")]
-    pub gpus: bool,
-    #[prost(message, optional, tag = "4")]
-    pub dns: ::core::option::Option<DnsConfig>,
-    #[prost(string, repeated, tag = "5")]
-    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "6")]
-    pub security: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "7")]
-    pub sysctls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "8")]
-    pub ulimits: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Node {
     #[prost(string, tag = "1")]
@@ -3985,6 +2630,8 @@ pub struct ContainerSpec {
     /// The platforms that the image supports, according to its registry. Empty: unknown.
     #[prost(message, repeated, tag = "340")]
     pub platforms: ::prost::alloc::vec::Vec<Platform>,
+    #[prost(message, optional, tag = "230")]
+    pub stored_image: ::core::option::Option<ImageContent>,
     #[prost(message, optional, tag = "550")]
     pub engine: ::core::option::Option<EngineOptions>,
     #[prost(message, repeated, tag = "450")]
@@ -3993,6 +2640,21 @@ pub struct ContainerSpec {
     pub configs: ::prost::alloc::vec::Vec<FileReference>,
     #[prost(message, repeated, tag = "210")]
     pub local: ::prost::alloc::vec::Vec<LocalPath>,
+}
+/// The blobs of an image that the cluster stores, each as `sha256:` and 64 digits.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImageContent {
+    #[prost(message, repeated, tag = "1")]
+    pub variants: ::prost::alloc::vec::Vec<ImageVariant>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageVariant {
+    #[prost(message, optional, tag = "1")]
+    pub platform: ::core::option::Option<Platform>,
+    #[prost(string, tag = "2")]
+    pub config: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub layers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A check that the node's agent runs from outside the container.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5464,6 +4126,1511 @@ impl NoticeKind {
             "NOTICE_KIND_TERMINATION" => Some(Self::Termination),
             _ => None,
         }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredImage {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub content: ::core::option::Option<ImageContent>,
+    #[prost(uint64, tag = "3")]
+    pub pushed_at_ms: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub replaced_at_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "5")]
+    pub was_used: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Blob {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub holders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub leased_until_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobCopy {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(string, tag = "3")]
+    pub node_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImageChange {
+    #[prost(oneof = "image_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    pub kind: ::core::option::Option<image_change::Kind>,
+}
+/// Nested message and enum types in `ImageChange`.
+pub mod image_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Put(super::NamedImage),
+        /// These three have the reference of a version.
+        #[prost(string, tag = "2")]
+        MarkUsed(::prost::alloc::string::String),
+        #[prost(string, tag = "3")]
+        Untag(::prost::alloc::string::String),
+        #[prost(string, tag = "4")]
+        Forget(::prost::alloc::string::String),
+        #[prost(message, tag = "5")]
+        AddCopy(super::BlobCopy),
+        /// Without a size.
+        #[prost(message, tag = "6")]
+        DropCopy(super::BlobCopy),
+        #[prost(message, tag = "7")]
+        Lease(super::BlobLease),
+        #[prost(message, tag = "8")]
+        ForgetBlobs(super::BlobNames),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NamedImage {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub content: ::core::option::Option<ImageContent>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobLease {
+    #[prost(string, repeated, tag = "1")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobNames {
+    #[prost(string, repeated, tag = "1")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What a manager asks of the blob store of a node. The last answer to each request is a `BlobReply`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobRequest {
+    #[prost(oneof = "blob_request::Kind", tags = "1, 2, 3, 4, 5")]
+    pub kind: ::core::option::Option<blob_request::Kind>,
+}
+/// Nested message and enum types in `BlobRequest`.
+pub mod blob_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Unless its first reply says that it has the blob, the node then expects a body with the remaining chunks.
+        #[prost(message, tag = "1")]
+        Receive(super::BlobOffer),
+        /// The node sends a body before its reply.
+        #[prost(message, tag = "2")]
+        Send(super::BlobPart),
+        /// The digest of a blob to read and verify now. The node removes it if it is damaged.
+        #[prost(string, tag = "3")]
+        Check(::prost::alloc::string::String),
+        /// Asks for the files and the free space. The value has no meaning.
+        #[prost(bool, tag = "4")]
+        List(bool),
+        /// Blobs to remove. The node keeps those that it has used in the last seconds.
+        #[prost(message, tag = "5")]
+        Remove(super::BlobNames),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobOffer {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    /// The most that it takes on a disk.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+/// A blob without its first chunks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobPart {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub skipped_chunks: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BlobReply {
+    /// Whether the node has the whole blob, verified. It then takes `bytes` on its disk.
+    #[prost(bool, tag = "1")]
+    pub is_complete: bool,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Otherwise, the number of chunks that it has from an earlier transfer.
+    #[prost(uint64, tag = "3")]
+    pub chunks: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub files: ::prost::alloc::vec::Vec<BlobFile>,
+    #[prost(uint64, tag = "5")]
+    pub free_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobFile {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(bool, tag = "3")]
+    pub is_partial: bool,
+}
+/// A backup, a restore or a move in the replicated state.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Operation {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(enumeration = "OperationKind", tag = "3")]
+    pub kind: i32,
+    #[prost(string, repeated, tag = "4")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "5")]
+    pub source_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub target_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "OperationPhase", tag = "7")]
+    pub phase: i32,
+    #[prost(uint64, tag = "8")]
+    pub since_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub renewed_at_ms: u64,
+    #[prost(uint64, tag = "10")]
+    pub held_at_ms: u64,
+    #[prost(uint64, tag = "11")]
+    pub max_stop_ns: u64,
+    #[prost(string, tag = "12")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "13")]
+    pub is_tidy: bool,
+    #[prost(bool, tag = "180")]
+    pub is_copied: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OperationStep {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(enumeration = "OperationAction", tag = "2")]
+    pub action: i32,
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub identities: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// What a manager asks a node to do with a volume. The node answers with a `VolumeReply`, after the body if there is one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeRequest {
+    #[prost(string, tag = "20")]
+    pub volume: ::prost::alloc::string::String,
+    /// The identifier of the operation, for requests about staged data.
+    #[prost(string, tag = "21")]
+    pub operation: ::prost::alloc::string::String,
+    /// If present, the request fails unless the node has the volume, and with this identity if that is not empty.
+    #[prost(string, optional, tag = "22")]
+    pub identity: ::core::option::Option<::prost::alloc::string::String>,
+    /// For `stage`: the labels that the volume gets if the node does not have it yet.
+    #[prost(btree_map = "string, string", tag = "23")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The values are not stored, and a node refuses one that it does not know.
+    #[prost(oneof = "volume_request::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub kind: ::core::option::Option<volume_request::Kind>,
+}
+/// Nested message and enum types in `VolumeRequest`.
+pub mod volume_request {
+    /// The values are not stored, and a node refuses one that it does not know.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Counts the files of the volume, if the node has it.
+        #[prost(message, tag = "1")]
+        Measure(super::VolumeNothing),
+        /// Creates an empty place for the data that the operation brings.
+        #[prost(message, tag = "2")]
+        Stage(super::VolumeNothing),
+        /// The node sends the files as a body: those that changed since the last `pack` of this connection.
+        #[prost(message, tag = "3")]
+        Pack(super::VolumePack),
+        /// Packs the volume into a temporary file, for `unspool`.
+        #[prost(message, tag = "4")]
+        Spool(super::VolumeNothing),
+        /// The node sends that file as a body.
+        #[prost(message, tag = "5")]
+        Unspool(super::VolumeNothing),
+        /// The manager sends a body, which the node unpacks into the staged data.
+        #[prost(message, tag = "6")]
+        Unpack(super::VolumeNothing),
+        /// Puts the staged data in the place of the volume's, and keeps the latter. Repeating it changes nothing.
+        #[prost(message, tag = "7")]
+        Install(super::VolumeNothing),
+        /// Removes the staged or the replaced data.
+        #[prost(message, tag = "8")]
+        Tidy(super::VolumeTidy),
+        /// The node sends the output of a command as a body.
+        #[prost(message, tag = "9")]
+        Dump(super::VolumeProgram),
+        /// The manager sends a body. Once that is complete, the node passes it to a command.
+        #[prost(message, tag = "10")]
+        Load(super::VolumeProgram),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeNothing {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumePack {
+    /// Whether no container may have the volume.
+    #[prost(bool, tag = "1")]
+    pub stopped: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeTidy {
+    /// Whether data that was replaced returns to its place.
+    #[prost(bool, tag = "1")]
+    pub undo: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeProgram {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    /// For `sh -c`.
+    #[prost(string, tag = "2")]
+    pub command: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeReply {
+    /// Whether the node has the volume. For `spool`: whether the disk had room.
+    #[prost(bool, tag = "1")]
+    pub exists: bool,
+    #[prost(uint64, tag = "2")]
+    pub files: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// The free space on the disk of the volume, or of the staged data.
+    #[prost(uint64, tag = "4")]
+    pub free_bytes: u64,
+    /// The identity of the volume after `install`.
+    #[prost(string, tag = "5")]
+    pub identity: ::prost::alloc::string::String,
+    /// Why `install` failed, if it is certain that nothing has changed. After any other failure it must be repeated.
+    #[prost(string, tag = "6")]
+    pub refusal: ::prost::alloc::string::String,
+    /// The labels of the volume, after `measure`.
+    #[prost(btree_map = "string, string", tag = "7")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OperationKind {
+    Unspecified = 0,
+    Backup = 1,
+    Restore = 2,
+    Move = 3,
+}
+impl OperationKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OPERATION_KIND_UNSPECIFIED",
+            Self::Backup => "OPERATION_KIND_BACKUP",
+            Self::Restore => "OPERATION_KIND_RESTORE",
+            Self::Move => "OPERATION_KIND_MOVE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OPERATION_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "OPERATION_KIND_BACKUP" => Some(Self::Backup),
+            "OPERATION_KIND_RESTORE" => Some(Self::Restore),
+            "OPERATION_KIND_MOVE" => Some(Self::Move),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OperationPhase {
+    Unspecified = 0,
+    Preparing = 1,
+    Stopping = 2,
+    Stopped = 3,
+    Installing = 4,
+    Succeeded = 5,
+    Failed = 6,
+}
+impl OperationPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OPERATION_PHASE_UNSPECIFIED",
+            Self::Preparing => "OPERATION_PHASE_PREPARING",
+            Self::Stopping => "OPERATION_PHASE_STOPPING",
+            Self::Stopped => "OPERATION_PHASE_STOPPED",
+            Self::Installing => "OPERATION_PHASE_INSTALLING",
+            Self::Succeeded => "OPERATION_PHASE_SUCCEEDED",
+            Self::Failed => "OPERATION_PHASE_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OPERATION_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "OPERATION_PHASE_PREPARING" => Some(Self::Preparing),
+            "OPERATION_PHASE_STOPPING" => Some(Self::Stopping),
+            "OPERATION_PHASE_STOPPED" => Some(Self::Stopped),
+            "OPERATION_PHASE_INSTALLING" => Some(Self::Installing),
+            "OPERATION_PHASE_SUCCEEDED" => Some(Self::Succeeded),
+            "OPERATION_PHASE_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OperationAction {
+    Unspecified = 0,
+    Renew = 1,
+    Hold = 2,
+    Confirm = 3,
+    Install = 4,
+    Succeed = 5,
+    Abort = 6,
+    Abandon = 7,
+    Tidy = 8,
+    Forget = 9,
+}
+impl OperationAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OPERATION_ACTION_UNSPECIFIED",
+            Self::Renew => "OPERATION_ACTION_RENEW",
+            Self::Hold => "OPERATION_ACTION_HOLD",
+            Self::Confirm => "OPERATION_ACTION_CONFIRM",
+            Self::Install => "OPERATION_ACTION_INSTALL",
+            Self::Succeed => "OPERATION_ACTION_SUCCEED",
+            Self::Abort => "OPERATION_ACTION_ABORT",
+            Self::Abandon => "OPERATION_ACTION_ABANDON",
+            Self::Tidy => "OPERATION_ACTION_TIDY",
+            Self::Forget => "OPERATION_ACTION_FORGET",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OPERATION_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "OPERATION_ACTION_RENEW" => Some(Self::Renew),
+            "OPERATION_ACTION_HOLD" => Some(Self::Hold),
+            "OPERATION_ACTION_CONFIRM" => Some(Self::Confirm),
+            "OPERATION_ACTION_INSTALL" => Some(Self::Install),
+            "OPERATION_ACTION_SUCCEED" => Some(Self::Succeed),
+            "OPERATION_ACTION_ABORT" => Some(Self::Abort),
+            "OPERATION_ACTION_ABANDON" => Some(Self::Abandon),
+            "OPERATION_ACTION_TIDY" => Some(Self::Tidy),
+            "OPERATION_ACTION_FORGET" => Some(Self::Forget),
+            _ => None,
+        }
+    }
+}
+/// One direction of a call is a sequence of messages and bodies. A body is any number of `data`, followed by `end`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BulkFrame {
+    #[prost(oneof = "bulk_frame::Kind", tags = "1, 2, 3, 4")]
+    pub kind: ::core::option::Option<bulk_frame::Kind>,
+}
+/// Nested message and enum types in `BulkFrame`.
+pub mod bulk_frame {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum Kind {
+        /// An encoded message. Its type follows from the call.
+        #[prost(bytes, tag = "1")]
+        Message(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "2")]
+        Data(::prost::bytes::Bytes),
+        #[prost(message, tag = "3")]
+        End(super::BulkEnd),
+        /// The sender gives up, also in the middle of a body. The text is for the user.
+        #[prost(string, tag = "4")]
+        Failure(::prost::alloc::string::String),
+    }
+}
+/// Describes the body that ends here. A manager that passes a body on leaves this unchanged.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BulkEnd {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(fixed32, tag = "2")]
+    pub crc32: u32,
+}
+/// Asks an agent to call `Serve`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BulkWanted {
+    #[prost(string, tag = "1")]
+    pub ticket: ::prost::alloc::string::String,
+    /// Address and port of the manager.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BulkInvitation {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub wanted: ::core::option::Option<BulkWanted>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BulkInvited {
+    /// Whether the agent has a session with this manager and received the ticket.
+    #[prost(bool, tag = "1")]
+    pub told: bool,
+}
+/// What a manager asks of a node. Each kind of data has one entry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BulkRequest {
+    #[prost(oneof = "bulk_request::Kind", tags = "1, 230")]
+    pub kind: ::core::option::Option<bulk_request::Kind>,
+}
+/// Nested message and enum types in `BulkRequest`.
+pub mod bulk_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Volume(super::VolumeRequest),
+        #[prost(message, tag = "230")]
+        Blob(super::BlobRequest),
+    }
+}
+/// Generated client implementations.
+pub mod bulk_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Carries large amounts of data between a manager and a node, on a separate connection. The node connects when it gets
+    /// a ticket over its session, as for `Exec`. Data between two nodes passes through the manager that issued both tickets.
+    #[derive(Debug, Clone)]
+    pub struct BulkClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl BulkClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> BulkClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BulkClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BulkClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Forwards a ticket to an agent that has its session with another manager.
+        pub async fn invite(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BulkInvitation>,
+        ) -> std::result::Result<tonic::Response<super::BulkInvited>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Invite");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Invite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
+        pub async fn serve(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Serve");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Serve"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod bulk_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BulkServer.
+    #[async_trait]
+    pub trait Bulk: std::marker::Send + std::marker::Sync + 'static {
+        /// Forwards a ticket to an agent that has its session with another manager.
+        async fn invite(
+            &self,
+            request: tonic::Request<super::BulkInvitation>,
+        ) -> std::result::Result<tonic::Response<super::BulkInvited>, tonic::Status>;
+        /// Server streaming response type for the Serve method.
+        type ServeStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
+        async fn serve(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::ServeStream>, tonic::Status>;
+    }
+    /// Carries large amounts of data between a manager and a node, on a separate connection. The node connects when it gets
+    /// a ticket over its session, as for `Exec`. Data between two nodes passes through the manager that issued both tickets.
+    #[derive(Debug)]
+    pub struct BulkServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BulkServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BulkServer<T>
+    where
+        T: Bulk,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.Bulk/Invite" => {
+                    #[allow(non_camel_case_types)]
+                    struct InviteSvc<T: Bulk>(pub Arc<T>);
+                    impl<T: Bulk> tonic::server::UnaryService<super::BulkInvitation>
+                    for InviteSvc<T> {
+                        type Response = super::BulkInvited;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BulkInvitation>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Bulk>::invite(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InviteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Bulk/Serve" => {
+                    #[allow(non_camel_case_types)]
+                    struct ServeSvc<T: Bulk>(pub Arc<T>);
+                    impl<T: Bulk> tonic::server::StreamingService<super::BulkFrame>
+                    for ServeSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::ServeStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Bulk>::serve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ServeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BulkServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.Bulk";
+    impl<T> tonic::server::NamedService for BulkServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// From the client to the command.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct ExecInput {
+    #[prost(oneof = "exec_input::Kind", tags = "1, 2, 3, 4, 130, 131, 132, 133")]
+    pub kind: ::core::option::Option<exec_input::Kind>,
+}
+/// Nested message and enum types in `ExecInput`.
+pub mod exec_input {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Start(super::ExecStart),
+        /// Bytes for the standard input.
+        #[prost(bytes, tag = "2")]
+        Data(::prost::bytes::Bytes),
+        /// The end of the standard input. A terminal has none: engines would close the output as well.
+        #[prost(message, tag = "3")]
+        End(super::ExecInputEnd),
+        /// The terminal has another size.
+        #[prost(message, tag = "4")]
+        Size(super::TerminalSize),
+        /// The first message of a copy, in place of `start`: a target as in `ExecStart`. Its container may have stopped.
+        #[prost(string, tag = "130")]
+        Copy(::prost::alloc::string::String),
+        /// Asks for the `path` message about this path.
+        #[prost(string, tag = "131")]
+        Inspect(::prost::alloc::string::String),
+        /// Asks for a tar archive of this path.
+        #[prost(string, tag = "132")]
+        Download(::prost::alloc::string::String),
+        #[prost(message, tag = "133")]
+        Upload(super::CopyUpload),
+    }
+}
+/// Announces a tar archive for the container.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyUpload {
+    /// The existing directory in which it is unpacked.
+    #[prost(string, tag = "1")]
+    pub directory: ::prost::alloc::string::String,
+    /// Whether the files get the container's user as their owner.
+    #[prost(bool, tag = "2")]
+    pub for_container_user: bool,
+}
+/// What a path in a container is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyPath {
+    #[prost(bool, tag = "1")]
+    pub exists: bool,
+    #[prost(bool, tag = "2")]
+    pub is_directory: bool,
+    /// Of a symbolic link: the absolute path at the end of all links.
+    #[prost(string, tag = "3")]
+    pub link_target: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct ExecStart {
+    /// Identifier, prefix of an identifier, or name of a service or a task. The agent gets the identifier of the task.
+    #[prost(string, tag = "1")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Additional variables, each `NAME=VALUE`.
+    #[prost(string, repeated, tag = "3")]
+    pub env: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `user\[:group\]`. Absent: the user of the container.
+    #[prost(string, optional, tag = "4")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent: the working directory of the container.
+    #[prost(string, optional, tag = "5")]
+    pub workdir: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "6")]
+    pub privileged: bool,
+    /// Whether the client sends standard input.
+    #[prost(bool, tag = "7")]
+    pub input: bool,
+    /// Present: the command gets a terminal of this size.
+    #[prost(message, optional, tag = "8")]
+    pub terminal: ::core::option::Option<TerminalSize>,
+}
+/// In characters; zero: unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TerminalSize {
+    #[prost(uint32, tag = "1")]
+    pub rows: u32,
+    #[prost(uint32, tag = "2")]
+    pub columns: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecInputEnd {}
+/// From the command to the client.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecOutput {
+    #[prost(oneof = "exec_output::Kind", tags = "1, 2, 3, 4, 5, 6, 130")]
+    pub kind: ::core::option::Option<exec_output::Kind>,
+}
+/// Nested message and enum types in `ExecOutput`.
+pub mod exec_output {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Identifies the request that an agent answers.
+        #[prost(string, tag = "1")]
+        Ticket(::prost::alloc::string::String),
+        /// The manager's first message to the client.
+        #[prost(message, tag = "2")]
+        Place(super::ExecPlace),
+        #[prost(bytes, tag = "3")]
+        Stdout(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "4")]
+        Stderr(::prost::bytes::Bytes),
+        /// The last message, if the command was started.
+        #[prost(message, tag = "5")]
+        End(super::ExecEnd),
+        /// The last message, if the command could not be started or its end is unknown.
+        #[prost(string, tag = "6")]
+        Failure(::prost::alloc::string::String),
+        #[prost(message, tag = "130")]
+        Path(super::CopyPath),
+    }
+}
+/// Where the command runs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecPlace {
+    /// `service.slot`.
+    #[prost(string, tag = "1")]
+    pub task_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    /// How many tasks the manager could choose from.
+    #[prost(uint32, tag = "3")]
+    pub candidates: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecEnd {
+    /// Absent: the command still runs, without its output.
+    #[prost(int32, optional, tag = "1")]
+    pub code: ::core::option::Option<i32>,
+}
+/// A request to an agent to run a command. The command follows on the agent's own connection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecWanted {
+    /// Identifies the request.
+    #[prost(string, tag = "1")]
+    pub ticket: ::prost::alloc::string::String,
+    /// Address and port of the manager that has the client.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskAgentRequest {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub wanted: ::core::option::Option<ExecWanted>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskAgentResponse {
+    /// Whether the agent has a session with this manager and received the request.
+    #[prost(bool, tag = "1")]
+    pub told: bool,
+}
+/// Generated client implementations.
+pub mod exec_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Runs commands in the containers of tasks, on any node:
+    ///
+    /// command line ◀──Run──▶ any manager ──(session, AskAgent)──▶ agent of the task's node
+    /// ▲                                  │
+    /// └──────────────Serve───────────────┘
+    ///
+    /// Managers never connect to agents. The manager sends a ticket over the agent's session. The agent then opens a
+    /// separate connection to the requesting manager, which passes the messages on in both directions.
+    ///
+    /// Files take the same way. The client then sends `copy`, any number of `inspect`, and one `download` or `upload`. The
+    /// archive of a download is `stdout`; that of an upload is `data`, followed by `end`.
+    #[derive(Debug, Clone)]
+    pub struct ExecClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ExecClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ExecClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ExecClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ExecClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Runs one command. The first message of the client is `start`. The call ends with the command. Every manager
+        /// handles this call itself. Callers over the network: only managers.
+        pub async fn run(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ExecInput>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExecOutput>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Run");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Run"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Forwards a request to an agent that has its session with another manager.
+        pub async fn ask_agent(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AskAgentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AskAgentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Exec/AskAgent",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "AskAgent"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
+        /// disconnected, or when it has received the end of the command.
+        pub async fn serve(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ExecOutput>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExecInput>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Serve");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Serve"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod exec_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ExecServer.
+    #[async_trait]
+    pub trait Exec: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Run method.
+        type RunStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ExecOutput, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Runs one command. The first message of the client is `start`. The call ends with the command. Every manager
+        /// handles this call itself. Callers over the network: only managers.
+        async fn run(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ExecInput>>,
+        ) -> std::result::Result<tonic::Response<Self::RunStream>, tonic::Status>;
+        /// Forwards a request to an agent that has its session with another manager.
+        async fn ask_agent(
+            &self,
+            request: tonic::Request<super::AskAgentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AskAgentResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the Serve method.
+        type ServeStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ExecInput, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
+        /// disconnected, or when it has received the end of the command.
+        async fn serve(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ExecOutput>>,
+        ) -> std::result::Result<tonic::Response<Self::ServeStream>, tonic::Status>;
+    }
+    /// Runs commands in the containers of tasks, on any node:
+    ///
+    /// command line ◀──Run──▶ any manager ──(session, AskAgent)──▶ agent of the task's node
+    /// ▲                                  │
+    /// └──────────────Serve───────────────┘
+    ///
+    /// Managers never connect to agents. The manager sends a ticket over the agent's session. The agent then opens a
+    /// separate connection to the requesting manager, which passes the messages on in both directions.
+    ///
+    /// Files take the same way. The client then sends `copy`, any number of `inspect`, and one `download` or `upload`. The
+    /// archive of a download is `stdout`; that of an upload is `data`, followed by `end`.
+    #[derive(Debug)]
+    pub struct ExecServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ExecServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ExecServer<T>
+    where
+        T: Exec,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.Exec/Run" => {
+                    #[allow(non_camel_case_types)]
+                    struct RunSvc<T: Exec>(pub Arc<T>);
+                    impl<T: Exec> tonic::server::StreamingService<super::ExecInput>
+                    for RunSvc<T> {
+                        type Response = super::ExecOutput;
+                        type ResponseStream = T::RunStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::ExecInput>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Exec>::run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Exec/AskAgent" => {
+                    #[allow(non_camel_case_types)]
+                    struct AskAgentSvc<T: Exec>(pub Arc<T>);
+                    impl<T: Exec> tonic::server::UnaryService<super::AskAgentRequest>
+                    for AskAgentSvc<T> {
+                        type Response = super::AskAgentResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AskAgentRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Exec>::ask_agent(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AskAgentSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Exec/Serve" => {
+                    #[allow(non_camel_case_types)]
+                    struct ServeSvc<T: Exec>(pub Arc<T>);
+                    impl<T: Exec> tonic::server::StreamingService<super::ExecOutput>
+                    for ServeSvc<T> {
+                        type Response = super::ExecInput;
+                        type ResponseStream = T::ServeStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::ExecOutput>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Exec>::serve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ServeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ExecServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.Exec";
+    impl<T> tonic::server::NamedService for ExecServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8454,7 +8621,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -8476,6 +8643,8 @@ pub mod command {
         Lead(super::Leader),
         #[prost(message, tag = "120")]
         PutNotifier(super::Notifier),
+        #[prost(message, tag = "230")]
+        ChangeImages(super::ImageChange),
         #[prost(message, tag = "150")]
         ShowBackupKey(super::ShowBackupKey),
         #[prost(message, tag = "151")]
@@ -8912,6 +9081,11 @@ pub struct Snapshot {
     pub networks: ::prost::alloc::vec::Vec<Network>,
     #[prost(message, repeated, tag = "450")]
     pub files: ::prost::alloc::vec::Vec<StoredFile>,
+    /// Sorted by reference, and by digest.
+    #[prost(message, repeated, tag = "230")]
+    pub images: ::prost::alloc::vec::Vec<StoredImage>,
+    #[prost(message, repeated, tag = "231")]
+    pub blobs: ::prost::alloc::vec::Vec<Blob>,
     /// Sorted by name.
     #[prost(message, repeated, tag = "500")]
     pub volumes: ::prost::alloc::vec::Vec<Volume>,
@@ -13982,6 +14156,1277 @@ pub mod events_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "swarmlet.v1.Events";
     impl<T> tonic::server::NamedService for EventsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BlobOffers {
+    #[prost(message, repeated, tag = "1")]
+    pub offers: ::prost::alloc::vec::Vec<BlobOffer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImagePut {
+    /// NAME:TAG@ID. A specification with this image gets this version, even if the name has moved on.
+    #[prost(string, tag = "1")]
+    pub reference: ::prost::alloc::string::String,
+    /// False if the name had this content already.
+    #[prost(bool, tag = "2")]
+    pub changed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListImagesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImageList {
+    /// Ordered by name; of one name, the latest first.
+    #[prost(message, repeated, tag = "1")]
+    pub images: ::prost::alloc::vec::Vec<ListedImage>,
+    /// Sentences about lost blobs and missing copies.
+    #[prost(string, repeated, tag = "2")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The blobs that services need besides those of their images: directories.
+    #[prost(string, repeated, tag = "3")]
+    pub other_blobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListedImage {
+    /// A version with `replaced_at_ms` no longer has its name.
+    #[prost(message, optional, tag = "1")]
+    pub image: ::core::option::Option<StoredImage>,
+    /// The size of one copy on disk, including the layers that it shares with other images.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The lowest number of copies that any of its blobs has on nodes that are not down, and the number that it should have.
+    #[prost(uint32, tag = "3")]
+    pub copies: u32,
+    #[prost(uint32, tag = "4")]
+    pub wanted_copies: u32,
+    /// The names of the services that have it now.
+    #[prost(string, repeated, tag = "5")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a service, a task or a rollback needs it.
+    #[prost(bool, tag = "6")]
+    pub is_needed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveImageRequest {
+    /// NAME\[:TAG\], a reference with a digest, or the first digits of an ID.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PruneImagesRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovedImages {
+    /// The references of the versions that go.
+    #[prost(string, repeated, tag = "1")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The versions that have no name any more, but stay while a rollback needs them.
+    #[prost(string, repeated, tag = "2")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The space that this frees on each holder, within a few minutes.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyRecorded {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Uploaded {
+    #[prost(uint32, tag = "1")]
+    pub copies: u32,
+    /// Why there are fewer copies than there should be; empty otherwise.
+    #[prost(string, tag = "2")]
+    pub warning: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchBlobRequest {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobFetched {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandOverRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandedOver {
+    /// The number of blobs that still have no copy on another ready node; zero if the cluster has no other node.
+    #[prost(uint32, tag = "1")]
+    pub stranded: u32,
+}
+/// Generated client implementations.
+pub mod images_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The images that the cluster stores. Followers forward calls to the leader. Callers: managers. `swarmlet_proto::blobs`
+    /// has the client of a push.
+    #[derive(Debug, Clone)]
+    pub struct ImagesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ImagesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ImagesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ImagesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ImagesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the blobs that the cluster lacks, and keeps all offered ones for a day. Fails if the lacking ones do not fit.
+        pub async fn offer_blobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BlobOffers>,
+        ) -> std::result::Result<tonic::Response<super::BlobNames>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/OfferBlobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Images", "OfferBlobs"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Names an image whose blobs the cluster has.
+        pub async fn put_image(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NamedImage>,
+        ) -> std::result::Result<tonic::Response<super::ImagePut>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/PutImage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Images", "PutImage"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_images(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListImagesRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImageList>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/ListImages",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Images", "ListImages"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Fails while a service has the image. A version that a rollback needs only loses its name.
+        pub async fn remove_image(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveImageRequest>,
+        ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/RemoveImage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Images", "RemoveImage"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes all images that neither a service nor a rollback needs, and the leftovers of interrupted pushes.
+        pub async fn prune_images(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PruneImagesRequest>,
+        ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/PruneImages",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Images", "PruneImages"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// How a manager that has made a copy reaches the log.
+        pub async fn record_copy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BlobCopy>,
+        ) -> std::result::Result<tonic::Response<super::CopyRecorded>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/RecordCopy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Images", "RecordCopy"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod images_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
+    #[async_trait]
+    pub trait Images: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the blobs that the cluster lacks, and keeps all offered ones for a day. Fails if the lacking ones do not fit.
+        async fn offer_blobs(
+            &self,
+            request: tonic::Request<super::BlobOffers>,
+        ) -> std::result::Result<tonic::Response<super::BlobNames>, tonic::Status>;
+        /// Names an image whose blobs the cluster has.
+        async fn put_image(
+            &self,
+            request: tonic::Request<super::NamedImage>,
+        ) -> std::result::Result<tonic::Response<super::ImagePut>, tonic::Status>;
+        async fn list_images(
+            &self,
+            request: tonic::Request<super::ListImagesRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImageList>, tonic::Status>;
+        /// Fails while a service has the image. A version that a rollback needs only loses its name.
+        async fn remove_image(
+            &self,
+            request: tonic::Request<super::RemoveImageRequest>,
+        ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status>;
+        /// Removes all images that neither a service nor a rollback needs, and the leftovers of interrupted pushes.
+        async fn prune_images(
+            &self,
+            request: tonic::Request<super::PruneImagesRequest>,
+        ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status>;
+        /// How a manager that has made a copy reaches the log.
+        async fn record_copy(
+            &self,
+            request: tonic::Request<super::BlobCopy>,
+        ) -> std::result::Result<tonic::Response<super::CopyRecorded>, tonic::Status>;
+    }
+    /// The images that the cluster stores. Followers forward calls to the leader. Callers: managers. `swarmlet_proto::blobs`
+    /// has the client of a push.
+    #[derive(Debug)]
+    pub struct ImagesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ImagesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ImagesServer<T>
+    where
+        T: Images,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.Images/OfferBlobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct OfferBlobsSvc<T: Images>(pub Arc<T>);
+                    impl<T: Images> tonic::server::UnaryService<super::BlobOffers>
+                    for OfferBlobsSvc<T> {
+                        type Response = super::BlobNames;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BlobOffers>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::offer_blobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OfferBlobsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Images/PutImage" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutImageSvc<T: Images>(pub Arc<T>);
+                    impl<T: Images> tonic::server::UnaryService<super::NamedImage>
+                    for PutImageSvc<T> {
+                        type Response = super::ImagePut;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::NamedImage>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::put_image(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutImageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Images/ListImages" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListImagesSvc<T: Images>(pub Arc<T>);
+                    impl<T: Images> tonic::server::UnaryService<super::ListImagesRequest>
+                    for ListImagesSvc<T> {
+                        type Response = super::ImageList;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListImagesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::list_images(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListImagesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Images/RemoveImage" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveImageSvc<T: Images>(pub Arc<T>);
+                    impl<
+                        T: Images,
+                    > tonic::server::UnaryService<super::RemoveImageRequest>
+                    for RemoveImageSvc<T> {
+                        type Response = super::RemovedImages;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveImageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::remove_image(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveImageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Images/PruneImages" => {
+                    #[allow(non_camel_case_types)]
+                    struct PruneImagesSvc<T: Images>(pub Arc<T>);
+                    impl<
+                        T: Images,
+                    > tonic::server::UnaryService<super::PruneImagesRequest>
+                    for PruneImagesSvc<T> {
+                        type Response = super::RemovedImages;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PruneImagesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::prune_images(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PruneImagesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Images/RecordCopy" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordCopySvc<T: Images>(pub Arc<T>);
+                    impl<T: Images> tonic::server::UnaryService<super::BlobCopy>
+                    for RecordCopySvc<T> {
+                        type Response = super::CopyRecorded;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BlobCopy>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::record_copy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordCopySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ImagesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.Images";
+    impl<T> tonic::server::NamedService for ImagesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod blob_data_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The contents of blobs. Every manager handles these calls itself. A body has the format of `swarmlet_proto::blobs`.
+    #[derive(Debug, Clone)]
+    pub struct BlobDataClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl BlobDataClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> BlobDataClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BlobDataClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BlobDataClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Takes a `BlobOffer`, and answers with a `BlobReply`. Unless that is complete, the client sends the remaining chunks as
+        /// a body. An `Uploaded` follows once the copies are made. Callers: managers.
+        pub async fn upload(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/Upload",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Upload"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Takes a `BlobPart`, and answers with a body. Callers: managers.
+        pub async fn download(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/Download",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Download"));
+            self.inner.streaming(req, path, codec).await
+        }
+        /// Copies a blob to the calling node, which must have a task that needs it.
+        pub async fn fetch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchBlobRequest>,
+        ) -> std::result::Result<tonic::Response<super::BlobFetched>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/Fetch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Fetch"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The calling node is about to leave: copies the blobs that only it has to other nodes.
+        pub async fn hand_over(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HandOverRequest>,
+        ) -> std::result::Result<tonic::Response<super::HandedOver>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/HandOver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BlobData", "HandOver"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod blob_data_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BlobDataServer.
+    #[async_trait]
+    pub trait BlobData: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Upload method.
+        type UploadStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Takes a `BlobOffer`, and answers with a `BlobReply`. Unless that is complete, the client sends the remaining chunks as
+        /// a body. An `Uploaded` follows once the copies are made. Callers: managers.
+        async fn upload(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::UploadStream>, tonic::Status>;
+        /// Server streaming response type for the Download method.
+        type DownloadStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Takes a `BlobPart`, and answers with a body. Callers: managers.
+        async fn download(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::DownloadStream>, tonic::Status>;
+        /// Copies a blob to the calling node, which must have a task that needs it.
+        async fn fetch(
+            &self,
+            request: tonic::Request<super::FetchBlobRequest>,
+        ) -> std::result::Result<tonic::Response<super::BlobFetched>, tonic::Status>;
+        /// The calling node is about to leave: copies the blobs that only it has to other nodes.
+        async fn hand_over(
+            &self,
+            request: tonic::Request<super::HandOverRequest>,
+        ) -> std::result::Result<tonic::Response<super::HandedOver>, tonic::Status>;
+    }
+    /// The contents of blobs. Every manager handles these calls itself. A body has the format of `swarmlet_proto::blobs`.
+    #[derive(Debug)]
+    pub struct BlobDataServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BlobDataServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BlobDataServer<T>
+    where
+        T: BlobData,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.BlobData/Upload" => {
+                    #[allow(non_camel_case_types)]
+                    struct UploadSvc<T: BlobData>(pub Arc<T>);
+                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame>
+                    for UploadSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::UploadStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BlobData>::upload(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UploadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.BlobData/Download" => {
+                    #[allow(non_camel_case_types)]
+                    struct DownloadSvc<T: BlobData>(pub Arc<T>);
+                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame>
+                    for DownloadSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::DownloadStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BlobData>::download(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DownloadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.BlobData/Fetch" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchSvc<T: BlobData>(pub Arc<T>);
+                    impl<
+                        T: BlobData,
+                    > tonic::server::UnaryService<super::FetchBlobRequest>
+                    for FetchSvc<T> {
+                        type Response = super::BlobFetched;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchBlobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BlobData>::fetch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.BlobData/HandOver" => {
+                    #[allow(non_camel_case_types)]
+                    struct HandOverSvc<T: BlobData>(pub Arc<T>);
+                    impl<T: BlobData> tonic::server::UnaryService<super::HandOverRequest>
+                    for HandOverSvc<T> {
+                        type Response = super::HandedOver;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HandOverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BlobData>::hand_over(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HandOverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BlobDataServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.BlobData";
+    impl<T> tonic::server::NamedService for BlobDataServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
