@@ -254,7 +254,7 @@ bench-network: bench-binaries ## Containers on two hosts, compared with Docker S
 bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgrades under load (as root; 5 minutes).
 	$(BENCH)/bench-node --out $(BENCH_OUT) $(ARGS)
 
-bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move.
+bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image.
 	$(BENCH)/bench-cluster --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench-binaries:

@@ -42,6 +42,17 @@ const SERVER: &str = r#"
     ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/test
 "#;
 
+/// Takes the engine from a machine. A stand-in for `apt-get` brings it back, and one for `systemctl` knows its unit.
+const WITHOUT_DOCKER: &str = r#"
+    touch /run/absent.sock
+    mount --bind /run/absent.sock /run/docker.sock
+    rm -f $(which -a dockerd)
+    cd /usr/local/sbin
+    printf '#!/bin/sh\ncase "$*" in *"install docker.io") umount /run/docker.sock; esac\n' >apt-get
+    printf '#!/bin/sh\ncase "$*" in *"--now docker") ;; *) exec /usr/bin/systemctl "$@"; esac\n' >systemctl
+    chmod 755 apt-get systemctl
+"#;
+
 const SSHD: [&str; 8] = [
     "/usr/sbin/sshd",
     "-D",
@@ -296,8 +307,14 @@ fn change_hosts(
     );
     ensure!(machines[2].remains()?.is_empty());
     // The saved hosts say which cluster it joins.
-    let added = up(computer, &[HOSTS[2]])?.success()?;
-    ensure!(added.contains("join as a manager"), "{added}");
+    machines[2].done(WITHOUT_DOCKER)?;
+    let refused = up(computer, &[HOSTS[2]])?;
+    ensure!(refused.stderr.contains("add --docker"), "{refused:?}");
+    let added = up(computer, &["--docker", HOSTS[2]])?.success()?;
+    ensure!(
+        added.contains("install Docker, ") && added.contains("join as a manager"),
+        "{added}"
+    );
     ensure!(
         added.contains("The cluster has 3 nodes, with 3 managers."),
         "{added}"

@@ -15,6 +15,7 @@ mod disks;
 mod docker_tools;
 mod facts;
 mod faults;
+mod from_source;
 mod https;
 mod laptop;
 mod manual;

@@ -5,6 +5,7 @@
 //! machine affects both equally. The results come from the engines and from the replies to
 //! commands, not from the systems' own reports. See [`story`] for the measurements.
 
+mod images;
 mod moves;
 mod report;
 mod rest;
@@ -31,6 +32,10 @@ struct Options {
     /// Instead, compare the move of a volume with `tar | tar`, and write moves.md. The volume has so many files of 20 kB.
     #[arg(long, value_name = "FILES", num_args = 0..=1, default_missing_value = "100000")]
     moves: Option<usize>,
+    /// Instead, compare the deployment of a changed line with `docker save | ssh`, and write images.md. Then deploy an image
+    /// of so many megabytes; the engines need five times as much memory.
+    #[arg(long, value_name = "MB", num_args = 0..=1, default_missing_value = "2000", conflicts_with = "moves")]
+    images: Option<u64>,
     /// Where cluster.md, cluster.svg and cluster.csv go.
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
@@ -39,10 +44,14 @@ struct Options {
 fn main() -> Result<()> {
     let options = Options::parse();
     let machine = Machine::look()?;
-    let hosts = Hosts::start(3, &Image::whoami()?)?;
-    if let Some(files) = options.moves {
-        let text = moves::measure(&hosts, files, options.rounds)?;
-        let file = options.out.join("moves.md");
+    let hosts = Hosts::start(3 + u8::from(options.images.is_some()), &Image::whoami()?)?;
+    let other = match (options.moves, options.images) {
+        (Some(files), _) => Some(("moves.md", moves::measure(&hosts, files, options.rounds)?)),
+        (_, Some(large)) => Some(("images.md", images::measure(&hosts, large, options.rounds)?)),
+        (None, None) => None,
+    };
+    if let Some((name, text)) = other {
+        let file = options.out.join(name);
         fs::create_dir_all(&options.out)?;
         fs::write(&file, format!("{text}\n{}\n", machine.describe()?))?;
         eprintln!("{} written", file.display());

@@ -137,27 +137,39 @@ fn tar(from: &Host, to: &Host) -> Result<Duration> {
 
 /// The duration of the command, and how much the memory of each daemon grew at most.
 fn relocate(parties: [&Host; 3]) -> Result<(Duration, [u64; 3])> {
-    let [manager, source, target] = parties;
-    let daemons = [manager.daemon()?, source.daemon()?, target.daemon()?];
-    let resident = || daemons.map(|pid| resident_bytes(pid).unwrap_or(0));
-    let (before, mut added) = (resident(), [0; 3]);
+    let [manager, _, target] = parties;
     let words = ["volume", "move", "--no-wait", "data", target.name()];
-    let (program, began) = (swarmlet_binary()?, Instant::now());
-    let moved = thread::scope(|scope| {
-        let command = scope.spawn(|| manager.run_within(COPY_LIMIT, program, &words));
-        while !command.is_finished() {
-            for (index, now) in resident().into_iter().enumerate() {
-                added[index] = now.saturating_sub(before[index]).max(added[index]);
-            }
-            thread::sleep(Duration::from_millis(20));
-        }
-        command.join().map_err(|_| anyhow!("a thread panicked"))?
-    });
-    let took = began.elapsed();
-    moved?.success()?;
+    let program = swarmlet_binary()?;
+    let (took, added) = watched(parties, || {
+        manager
+            .run_within(COPY_LIMIT, program, &words)?
+            .success()
+            .map(drop)
+    })?;
     wait_until(LIMIT, "the task on the target", || {
         let running = target.docker(&["ps", "--quiet"])?.success()?;
         Ok((!running.trim().is_empty()).then_some(()))
     })?;
     Ok((took, added))
+}
+
+/// The duration of the work, and how much the memory of each daemon grew at most.
+pub(crate) fn watched(
+    nodes: [&Host; 3],
+    work: impl FnOnce() -> Result<()> + Send,
+) -> Result<(Duration, [u64; 3])> {
+    let daemons = [nodes[0].daemon()?, nodes[1].daemon()?, nodes[2].daemon()?];
+    let resident = || daemons.map(|pid| resident_bytes(pid).unwrap_or(0));
+    let (before, mut added, began) = (resident(), [0; 3], Instant::now());
+    thread::scope(|scope| {
+        let work = scope.spawn(work);
+        while !work.is_finished() {
+            for (index, now) in resident().into_iter().enumerate() {
+                added[index] = now.saturating_sub(before[index]).max(added[index]);
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+        work.join().map_err(|_| anyhow!("a thread panicked"))?
+    })?;
+    Ok((began.elapsed(), added))
 }
