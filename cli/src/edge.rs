@@ -160,6 +160,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
             .block_on(async { commands::file::config(command, &target.connect().await?).await })?,
         Command::Volume(command) => one_thread()?
             .block_on(async { commands::volume::run(command, &target.connect().await?).await })?,
+        Command::Image(command) => one_thread()?
+            .block_on(async { commands::image::run(command, &target.connect().await?).await })?,
         Command::Certificate(command) => one_thread()?.block_on(async {
             commands::certificate::run(command, &target.connect().await?).await
         })?,

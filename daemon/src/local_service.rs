@@ -59,6 +59,10 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
             "/swarmlet.v1.BlobData/{method}",
             any(gate::control).with_state(views.clone()),
         )
+        .route(
+            "/swarmlet.v1.Builds/Run",
+            any(gate::control).with_state(views.clone()),
+        )
         // The other methods of these two services are only for calls between nodes.
         .route(
             "/swarmlet.v1.Logs/ReadLogs",

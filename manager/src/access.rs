@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 82] = [
+const RULES: [(&str, Callers); 83] = [
     (
         "/swarmlet.v1.BackupSchedules/ConfigureBackups",
         Callers::Managers,
@@ -56,6 +56,7 @@ const RULES: [(&str, Callers); 82] = [
     ("/swarmlet.v1.BlobData/Fetch", Callers::Nodes),
     ("/swarmlet.v1.BlobData/HandOver", Callers::Nodes),
     ("/swarmlet.v1.BlobData/Upload", Callers::Managers),
+    ("/swarmlet.v1.Builds/Run", Callers::Managers),
     ("/swarmlet.v1.Bulk/Invite", Callers::Managers),
     ("/swarmlet.v1.Bulk/Serve", Callers::Nodes),
     ("/swarmlet.v1.Ca/Check", Callers::Anybody),

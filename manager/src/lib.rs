@@ -30,6 +30,7 @@ mod access;
 mod acme;
 mod autoscaler;
 mod aws;
+mod builds;
 mod bulk;
 mod ca;
 mod cleanup;

@@ -17,6 +17,7 @@ use swarmlet_proto::REQUEST_LIMIT_BYTES;
 use swarmlet_proto::transport::IdentityStore;
 use swarmlet_proto::v1::backup_schedules_server::BackupSchedulesServer;
 use swarmlet_proto::v1::blob_data_server::BlobDataServer;
+use swarmlet_proto::v1::builds_server::BuildsServer;
 use swarmlet_proto::v1::bulk_server::BulkServer;
 use swarmlet_proto::v1::ca_server::CaServer;
 use swarmlet_proto::v1::cleanup_server::CleanupServer;
@@ -33,6 +34,7 @@ use swarmlet_proto::v1::restores_server::RestoresServer;
 use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 
 use crate::access::{self, Gate};
+use crate::builds::BuildService;
 use crate::bulk::BulkService;
 use crate::ca::CaService;
 use crate::cleanup::CleanupService;
@@ -332,6 +334,12 @@ impl Manager {
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))
+            .add_service(BuildsServer::new(BuildService {
+                raft: self.inner.raft.clone(),
+                bulk: self.inner.bulk.clone(),
+                identities: self.inner.identities.clone(),
+                stop: self.inner.stop.clone(),
+            }))
             .add_service(VolumeDataServer::new(self.inner.volumes.clone()))
             .add_service(ImagesServer::new(self.inner.images()))
             .add_service(BlobDataServer::new(self.inner.images()))

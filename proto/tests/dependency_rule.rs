@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 17] = [
+const ALLOWED: [(&str, &[&str]); 18] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
@@ -22,7 +22,11 @@ const ALLOWED: [(&str, &[&str]); 17] = [
         &["core", "archive", "proto", "aws", "http-client"],
     ),
     ("registry", &["core"]),
-    ("agent", &["core", "archive", "proto", "registry", "aws"]),
+    ("builder", &["core", "proto"]),
+    (
+        "agent",
+        &["core", "archive", "proto", "registry", "aws", "builder"],
+    ),
     ("lb", &[]),
     ("bpf", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
@@ -46,7 +50,7 @@ const ALLOWED: [(&str, &[&str]); 17] = [
         "cli",
         &[
             "core", "archive", "proto", "agent", "lb", "network", "daemon", "compose", "registry",
-            "aws", "aws-fake",
+            "aws", "aws-fake", "builder",
         ],
     ),
 ];

@@ -3,6 +3,7 @@
 //! As for logs and commands, a manager sends a ticket over the session, and the agent opens a separate connection. It
 //! answers one request after the other, and the first failure ends the connection.
 
+mod build;
 mod program;
 mod swap;
 mod volumes;
@@ -88,6 +89,12 @@ impl Carrier {
                 Some(v1::bulk_request::Kind::Blob(request)) => {
                     let reply = self.scope.blobs.answer(request, &mut link).await;
                     reply.map(|reply| reply.encode_to_vec())
+                }
+                Some(v1::bulk_request::Kind::Build(request)) => {
+                    let directory = self.scope.dir.parent().unwrap_or(&self.scope.dir);
+                    let engine = self.runtime.engine_address();
+                    let built = build::answer(request, engine, directory, &mut link).await;
+                    built.map(|()| Vec::new())
                 }
                 None => Err(too_old()),
             };

@@ -47,6 +47,11 @@ pub trait Runtime: Send + Sync {
     /// The kind of runtime.
     fn kind(&self) -> RuntimeKind;
 
+    /// The value of `DOCKER_HOST` for its engine, if it has one.
+    fn engine_address(&self) -> Option<&str> {
+        None
+    }
+
     /// Describes the engine and its machine.
     fn describe(&self) -> BoxFuture<'_, Result<Engine, RuntimeError>>;
 

@@ -15,6 +15,7 @@ mod exec;
 mod file;
 #[cfg(target_os = "linux")]
 pub(crate) mod host;
+mod image;
 mod lb;
 mod logs;
 mod network;
@@ -54,6 +55,7 @@ pub(crate) use exec::ExecArgs;
 pub(crate) use file::{
     ConfigCommand, FileCreateArgs, FileInspectArgs, FileLsArgs, FileRmArgs, SecretCommand,
 };
+pub(crate) use image::{BuildFlags, ImageCommand, ImagePushArgs};
 pub(crate) use lb::{LbArgs, LbCommand, LbRestartArgs, LbStatusArgs};
 pub(crate) use logs::{LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs};
 pub(crate) use network::{
@@ -203,6 +205,9 @@ pub(crate) enum Command {
     /// Manage volumes that have data on a node
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Manage the images that the cluster stores
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Manage the certificates of ports that are published with tls=NAME
     #[command(subcommand)]
     Certificate(CertificateCommand),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{DryRunFlags, ExecArgs, ImageFlags, ListFlags, StackLogsArgs, WaitFlags};
+use super::{BuildFlags, DryRunFlags, ExecArgs, ImageFlags, ListFlags, StackLogsArgs, WaitFlags};
 
 /// Commands on stacks.
 #[derive(Debug, Subcommand)]
@@ -113,6 +113,8 @@ pub(crate) struct StackDeployArgs {
     pub(crate) rollback_on_failure: bool,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) images: ImageFlags,
+    #[command(flatten, next_help_heading = "Images")]
+    pub(crate) builds: BuildFlags,
     #[command(flatten, next_help_heading = "Dry run")]
     pub(crate) plan: DryRunFlags,
     #[command(flatten, next_help_heading = "Waiting")]

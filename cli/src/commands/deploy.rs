@@ -53,11 +53,12 @@ struct Put {
 /// # Errors
 /// The cluster has refused the deployment, and nothing has changed; or the deployment has failed.
 pub(super) async fn deploy(
-    stack: Stack,
+    mut stack: Stack,
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<ExitCode> {
-    let changes = Changes::find(&stack, args, client).await?;
+    let built = super::image::stack::build(&mut stack, args, client).await?;
+    let changes = Changes::find(&stack, &built, args, client).await?;
     if args.plan.dry_run {
         require_external(&stack, Purpose::Plan, client).await?;
         let all = changes.all(changes.files.planned()).collect();
@@ -131,7 +132,12 @@ pub(super) fn start(flags: &WaitFlags) -> v1::DeploymentStart {
 
 impl<'a> Changes<'a> {
     /// Compares the files with the cluster, and prints what the user should know.
-    async fn find(stack: &'a Stack, args: &StackDeployArgs, client: &Client) -> Result<Self> {
+    async fn find(
+        stack: &'a Stack,
+        built: &BTreeSet<String>,
+        args: &StackDeployArgs,
+        client: &Client,
+    ) -> Result<Self> {
         let networks = new_networks(stack, client).await?;
         let (existing, mut pruned) = services(stack, client).await?;
         let running = existing.values().map(|service| &service.spec);
@@ -139,7 +145,7 @@ impl<'a> Changes<'a> {
             bail!("{error}");
         }
         let files = Files::compare(stack, client).await?;
-        let images = images::ask(stack, &args.images, client).await?;
+        let images = images::ask(stack, built, &args.images, client).await?;
         let services = stack.services.iter().map(|service| {
             let mut spec = service.spec.clone();
             let container = &mut spec.task.containers[0];

@@ -18,6 +18,7 @@ pub(crate) mod down;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
+pub(crate) mod image;
 pub(crate) mod image_definitions;
 mod large_paths;
 pub(crate) mod lb;

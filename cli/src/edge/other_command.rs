@@ -41,10 +41,22 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "",
         &[
-            "bake", "build", "builder", "buildx", "history", "image", "images", "import", "load",
-            "login", "logout", "manifest", "pull", "push", "rmi", "save", "search", "tag", "trust",
+            "bake", "build", "builder", "buildx", "history", "import", "load", "login", "logout",
+            "manifest", "pull", "save", "search", "tag", "trust",
         ],
-        "run `docker {command}`, and push your images to a registry, from which the nodes pull them",
+        "run `docker {command}`; `swarmlet stack deploy` builds images, and `swarmlet image push` stores them in the cluster",
+    ),
+    (
+        "",
+        &["images", "rmi"],
+        "use `swarmlet image ls` and `swarmlet image rm`",
+    ),
+    (
+        "image",
+        &[
+            "build", "history", "import", "inspect", "load", "pull", "save", "tag",
+        ],
+        "run `docker image {command}`; `swarmlet image push` then stores an image in the cluster",
     ),
     (
         "",
@@ -74,7 +86,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "stack",
         &["build", "pull", "push"],
-        "run `docker compose {command}`: the nodes pull images from a registry",
+        "use `swarmlet stack deploy --build`, or run `docker compose {command}` to use a registry",
     ),
     (
         "stack",
@@ -150,6 +162,10 @@ mod tests {
              system tag top trust unpause update version volume wait",
         ),
         ("config", "create inspect ls rm"),
+        (
+            "image",
+            "build history import inspect load ls prune pull push rm save tag",
+        ),
         ("network", "connect create disconnect inspect ls prune rm"),
         ("node", "demote inspect ls promote ps rm update"),
         ("secret", "create inspect ls rm"),

@@ -146,7 +146,8 @@ fn by_nature(node: &Node, spec: &TaskSpec) -> Result<(), Refusal> {
 
 /// Whether a node could run a task by its nature, independently of its current state. Global services ignore nodes that
 /// never can.
-pub(crate) fn suits(node: &Node, spec: &TaskSpec) -> bool {
+#[must_use]
+pub fn suits(node: &Node, spec: &TaskSpec) -> bool {
     runs(node.description.runtime, spec).is_ok()
         && meets_constraints(node, spec)
         && has_platform(node, spec)

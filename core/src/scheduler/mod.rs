@@ -30,7 +30,7 @@ pub(crate) use balance::moves;
 pub(crate) use census::{FAULTY, is_recent_failure};
 pub(crate) use displaced::{Displacement, displacement, is_displaced, is_evicted};
 pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
-pub use filter::Refusal;
+pub use filter::{Refusal, suits};
 pub(crate) use relocation::could_take;
 pub(crate) use writers::is_awaited;
 

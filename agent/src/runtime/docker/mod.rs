@@ -251,6 +251,10 @@ impl Runtime for DockerRuntime {
         RuntimeKind::Docker
     }
 
+    fn engine_address(&self) -> Option<&str> {
+        Some(&self.host)
+    }
+
     fn describe(&self) -> BoxFuture<'_, Result<Engine, RuntimeError>> {
         self.describe_engine().boxed()
     }

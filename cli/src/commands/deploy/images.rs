@@ -27,12 +27,13 @@ pub(super) struct Image {
     pub(super) query: Option<v1::ImageQuery>,
 }
 
-/// Asks for all images of a stack, by the names in its files.
+/// Asks for all images of a stack, by the names in its files, except those that were `built`.
 ///
 /// # Errors
 /// The credentials cannot be read, or the managers do not answer. A registry that does not answer is no error.
 pub(super) async fn ask(
     stack: &Stack,
+    built: &BTreeSet<String>,
     flags: &ImageFlags,
     client: &Client,
 ) -> Result<BTreeMap<String, Image>> {
@@ -41,7 +42,7 @@ pub(super) async fn ask(
         .iter()
         .flat_map(|service| &service.spec.task.containers);
     let names: BTreeSet<String> = containers.map(|one| one.image.clone()).collect();
-    stream::iter(names)
+    stream::iter(&names - built)
         .map(|name| one(name, flags, client))
         .buffer_unordered(AT_ONCE)
         .try_collect()

@@ -1,0 +1,124 @@
+//! Builds an image with this node's `docker` command. `manager/src/builds.rs` has the design.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use swarmlet_builder::{Docker, Export, Job, export};
+use swarmlet_core::model::{Digest, Platform};
+use swarmlet_proto::blobs::Source;
+use swarmlet_proto::bulk::Link;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::build_event::Kind;
+use tokio::sync::Mutex;
+
+use super::blocking;
+
+/// Builds with the engine at this address, and serves the blobs of the result. Temporary files go into `directory`.
+pub(super) async fn answer(
+    request: v1::BuildRequest,
+    engine: Option<&str>,
+    directory: &Path,
+    link: &mut Link,
+) -> io::Result<()> {
+    let engine = engine
+        .ok_or_else(|| io::Error::other("its tasks are plain processes, so it has no engine"))?;
+    let environment = vec![("DOCKER_HOST".to_owned(), engine.to_owned())];
+    let docker = Docker::find(environment, directory.to_owned()).await;
+    let docker = docker.map_err(io::Error::other)?;
+    let mut job = Job {
+        arguments: request.arguments,
+        environment: request.environment.into_iter().collect(),
+        input: None,
+    };
+    if request.has_input {
+        let mut file = docker.temporary_file().map_err(io::Error::other)?;
+        let read = link
+            .input
+            .read_with(move |body| io::copy(body, &mut file).map(|_| file));
+        job.input = Some(read.await?);
+    }
+    let output = link.output.clone();
+    // Lines are dropped if the client is slow. The error of a failed build has its last lines anyway.
+    let show = |line: &str| output.offer(&event(Kind::Line(line.to_owned())));
+    let name = tokio::select! {
+        built = docker.build(&job, &request.platform, show) => built.map_err(io::Error::other)?,
+        // The manager sends nothing during a build, so this is the end of the call.
+        _ = link.input.part() => return Err(io::Error::other("the build was cancelled")),
+    };
+    drop(job);
+    let exported = exported(&docker, &name, &request.platform, link).await;
+    docker.forget(&name).await;
+    let Export {
+        content,
+        offers,
+        source,
+    } = exported?;
+    let offers = offers.iter().map(|offer| v1::BlobOffer {
+        digest: offer.digest.to_string(),
+        bytes: offer.bytes,
+    });
+    let built = v1::BuiltImage {
+        content: Some((&content).into()),
+        offers: offers.collect(),
+        ..v1::BuiltImage::default()
+    };
+    link.output.send(&event(Kind::Built(built))).await?;
+    serve(source, link).await
+}
+
+async fn exported(
+    docker: &Docker,
+    name: &str,
+    platform: &str,
+    link: &mut Link,
+) -> io::Result<Export> {
+    let mut parts = platform.split('/').map(str::to_owned);
+    let machines = [Platform {
+        os: parts.next().unwrap_or_default(),
+        arch: parts.next().unwrap_or_default(),
+    }];
+    let link = &Mutex::new(link);
+    let missing = move |digests: Vec<Digest>| async move {
+        let mut link = link.lock().await;
+        let lacking = ask(&digests, &mut link).await;
+        lacking.map_err(|error| error.to_string())
+    };
+    let exported = export(docker, name, &machines, missing, |_| {}).await;
+    exported.map_err(io::Error::other)
+}
+
+async fn ask(digests: &[Digest], link: &mut Link) -> io::Result<Vec<Digest>> {
+    let digests = digests.iter().map(ToString::to_string).collect();
+    link.output
+        .send(&event(Kind::Asked(v1::BlobNames { digests })))
+        .await?;
+    names(link).await
+}
+
+async fn serve(source: Arc<dyn Source>, link: &mut Link) -> io::Result<()> {
+    loop {
+        let wanted = names(link).await?;
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        for digest in wanted {
+            let (source, mut body) = (source.clone(), link.output.writer());
+            let send = move || {
+                io::copy(&mut source.open(&digest)?, &mut body)?;
+                body.finish()
+            };
+            blocking(send).await?;
+        }
+    }
+}
+
+async fn names(link: &mut Link) -> io::Result<Vec<Digest>> {
+    let names: v1::BlobNames = link.input.message().await?;
+    let digests = names.digests.iter().map(|name| name.parse::<Digest>());
+    digests.collect::<Result<_, _>>().map_err(io::Error::other)
+}
+
+fn event(kind: Kind) -> v1::BuildEvent {
+    v1::BuildEvent { kind: Some(kind) }
+}
