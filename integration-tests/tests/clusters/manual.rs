@@ -26,12 +26,13 @@ enum Example {
 use Example::{DoesNotRun, RunsAfter};
 
 const AS_IT_IS: &str = "true";
+const A_DOCKERFILE: &str = r"printf 'FROM nginx\nCOPY compose.yaml /\n' >Dockerfile; printf '*\n!compose.yaml\n' >.dockerignore";
 const NO_SERVICES: &str = "swarmlet service ls --quiet | xargs swarmlet service rm";
 const NO_CLUSTER: &str = "swarmlet down --yes";
 
 /// Every page, in the order in which the examples run.
 const PAGES: &[(&str, Example)] = &[
-    ("README.md", RunsAfter(AS_IT_IS)),
+    ("README.md", RunsAfter(A_DOCKERFILE)),
     ("docs/compose.md", RunsAfter("swarmlet stack rm shop")),
     ("docs/deployments.md", RunsAfter(AS_IT_IS)),
     ("docs/services.md", RunsAfter("swarmlet stack rm votes")),
@@ -48,9 +49,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
         "docs/images.md",
-        DoesNotRun(
-            "needs an engine on the reader's computer: the tests named `images` push and build",
-        ),
+        DoesNotRun("needs an engine on the reader's computer: `from_source` pushes and builds"),
     ),
     (
         "docs/aws.md",

@@ -5,6 +5,7 @@
 //! | 10.0.0.1 to 10.0.0.3 | the addresses of the hosts |
 //! | images from Docker Hub | `whoami` for web servers, and Debian's Redis |
 //! | Let's Encrypt, and DNS records for `shop.example.com` | Pebble, and settings of `curl` |
+//! | the computer's Docker, for builds | the engine of the first host |
 //! | `make` | [`MAKE`] |
 
 use std::{fs, os::unix::fs::PermissionsExt, process::Stdio};
@@ -131,6 +132,10 @@ impl<'a> Reader<'a> {
     fn check(&self, command: &Command) -> Result<()> {
         let line = for_hosts(&command.line);
         let output = match command.host.as_str() {
+            "" if line.starts_with("swarmlet stack deploy") => {
+                let engine = self.cluster.hosts[0].engine().socket();
+                self.type_in(&format!("DOCKER_HOST=unix://{} {line}", engine.display()))?
+            }
             "" => self.type_in(&line)?,
             name => {
                 let mut hosts = self.cluster.hosts.iter();
