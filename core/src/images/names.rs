@@ -103,7 +103,6 @@ pub fn find<'a>(state: &'a State, image: &str) -> Option<&'a StoredImage> {
 ///
 /// After a restore, a specification can have a version that the cluster does not list. It then keeps its blobs.
 pub fn pin(state: &State, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
-    let earlier = || before.into_iter().flat_map(|it| &it.task.containers);
     for position in 0..spec.task.containers.len() {
         let given = &spec.task.containers[position];
         let mut pinned = given.clone();
@@ -111,7 +110,8 @@ pub fn pin(state: &State, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) 
             pinned.image = image.reference();
             pinned.stored_image = Some(image.content.clone());
         } else {
-            let mut known = earlier().chain([given]);
+            let earlier = before.into_iter().flat_map(|it| &it.task.containers);
+            let mut known = earlier.chain([given]);
             let known = known.find(|it| it.image == given.image && is_pinned(it));
             pinned.stored_image = known.and_then(|it| it.stored_image.clone());
         }
