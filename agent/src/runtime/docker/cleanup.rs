@@ -89,7 +89,8 @@ impl DockerRuntime {
         let containers = self.all_containers().await?;
         let mut unused = Vec::new();
         for (id, brought) in record {
-            if !has_image(&containers, &id) && self.own(scope, &id, &brought).await?.is_some() {
+            if !has_image(&containers, &id) && self.own_names(scope, &id, &brought).await?.is_some()
+            {
                 unused.push(Unused {
                     id,
                     references: brought.references,
@@ -121,7 +122,7 @@ impl DockerRuntime {
         if has_image(&self.all_containers().await?, id) {
             return Ok(());
         }
-        let Some(mut names) = self.own(scope, id, &brought).await? else {
+        let Some(mut names) = self.own_names(scope, id, &brought).await? else {
             return Ok(());
         };
         // The engine removes an image with its last name. By its identifier, it would also take a tag that a user has
@@ -150,7 +151,7 @@ impl DockerRuntime {
     }
 
     /// Returns the tags and digests of a recorded image. One that is gone, or that a user has named, leaves the record.
-    async fn own(
+    async fn own_names(
         &self,
         scope: &Scope,
         id: &str,
