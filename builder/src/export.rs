@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 
-use swarmlet_core::model::{Digest, ImageContent, ImageVariant, Platform};
+use swarmlet_core::model::{Digest, ImageContent, Platform};
 use swarmlet_proto::blobs::{Offer, Source};
 use tokio::task::spawn_blocking;
 

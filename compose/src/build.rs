@@ -289,7 +289,7 @@ fn ssh(field: &Item<'_>, project: &Project<'_>) -> Vec<String> {
 fn contexts(field: &Item<'_>, project: &Project<'_>) -> BTreeMap<String, BuildContext> {
     let contexts = field.map().into_iter().filter_map(|(name, text)| {
         let Some(service) = text.strip_prefix("service:") else {
-            return Some((name, BuildContext::Place(place(&text, field, project)?)));
+            return place(&text, field, project).map(|place| (name, BuildContext::Place(place)));
         };
         let other = project.items.get(service);
         if project.services.get(service) != Some(&true)
