@@ -124,7 +124,11 @@ impl ImageStore {
             if is_due && running < MAX_LISTINGS {
                 let (store, id) = (self.clone(), id.clone());
                 chore.start(
-                    async move { timeout(LISTING_WAIT, store.compare(&id)).await.ok()?.ok() },
+                    async move { let compared = timeout(LISTING_WAIT, store.compare(&id)).await.ok()?;
+                    if let Err(error) = &compared {
+                        tracing::debug!(node = %id, reason = error.message(), "cannot list the blobs");
+                    }
+                    compared.ok() },
                 );
                 running += 1;
             }
