@@ -17,6 +17,7 @@ use swarmlet_proto::v1::backup_schedules_client::BackupSchedulesClient;
 use swarmlet_proto::v1::control_client::ControlClient;
 use swarmlet_proto::v1::events_client::EventsClient;
 use swarmlet_proto::v1::exec_client::ExecClient;
+use swarmlet_proto::v1::images_client::ImagesClient;
 use swarmlet_proto::v1::local_backups_client::LocalBackupsClient;
 use swarmlet_proto::v1::local_balancer_client::LocalBalancerClient;
 use swarmlet_proto::v1::local_client::LocalClient;
@@ -127,9 +128,8 @@ impl Client {
     }
 
     /// Client for requests about stored images.
-    pub(crate) fn images(&self) -> swarmlet_proto::v1::images_client::ImagesClient<Channel> {
-        swarmlet_proto::v1::images_client::ImagesClient::new(self.channel())
-            .max_decoding_message_size(ANSWER_LIMIT_BYTES)
+    pub(crate) fn images(&self) -> ImagesClient<Channel> {
+        ImagesClient::new(self.channel()).max_decoding_message_size(ANSWER_LIMIT_BYTES)
     }
 
     /// The connection, for [`swarmlet_proto::blobs`].
