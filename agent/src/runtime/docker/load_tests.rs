@@ -9,6 +9,8 @@ use crate::worker::fake;
 
 const CONTENTS: [&str; 3] = ["<base>", "<one>", "<two>"];
 
+type Edit = fn(&mut (String, Value));
+
 /// What the fake engine has, and how it answers.
 #[derive(Default)]
 struct Engine {
@@ -175,7 +177,7 @@ async fn a_load_that_fails_without_some_layers_is_repeated_with_all() {
 #[tokio::test]
 async fn a_load_that_only_reports_success_leaves_nothing() {
     let unpack = "{\"stream\":\"Loaded image: x\\n\"}\n{\"stream\":\"Error unpacking image x: no space\\n\"}\n";
-    let cases: [(&str, fn(&mut (String, Value)), &str); 4] = [
+    let cases: [(&str, Edit, &str); 4] = [
         (unpack, |_| {}, "Error unpacking image x: no space"),
         ("", |it| it.1["Id"] = json!("sha256:1"), "has another image"),
         ("", |it| it.1["RootFS"] = Value::Null, "has another image"),
