@@ -4,7 +4,6 @@
 services:
   app:
     image: probe
-    user: app
     secrets:
       - password
       - {source: password, target: /etc/app/key}
