@@ -114,7 +114,10 @@ impl Story<'_> {
         }
         let without_engine = "DOCKER_HOST=unix:///nowhere swarmlet stack";
         self.says(&format!("{without_engine} config"), &["shop_api"])?;
-        self.says(&format!("{without_engine} deploy --dry-run"), &["shop_api"])?;
+        self.fails(
+            &format!("{without_engine} deploy --dry-run"),
+            "would be built",
+        )?;
         self.fails(&format!("{without_engine} deploy"), "--build-on")?;
         self.says(
             "swarmlet stack deploy",
