@@ -194,8 +194,9 @@ test-daemons:
 test-crates:
 	$(RUN) $(patsubst %,--test %,$(filter-out daemons,$(CRATE_TESTS))) -- --skip as_root_ --test-threads=$(LOOPBACK_THREADS)
 
+# One at a time. On two processors, two of these tests at once each take twice as long, and nodes miss heartbeats.
 test-promises:
-	$(RUN) --test clusters -- $(PROMISES) --test-threads=$(HOST_THREADS)
+	$(RUN) --test clusters -- $(PROMISES) --test-threads=1
 
 test-other-hosts:
 	$(RUN) $(HOST_TESTS:%=--test %) -- $(PROMISES:%=--skip %) --test-threads=$(HOST_THREADS)

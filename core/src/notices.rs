@@ -10,8 +10,8 @@
 //!
 //! # Invariants
 //!
-//! - The node stays a member, and forwards connections until its host is off. The leader then removes a terminated
-//!   node.
+//! - The node stays a member, and forwards connections until its host is off. The leader removes it when EC2 confirms
+//!   the termination. Silence is no proof: a node that was removed cannot move its volumes or complete the hook.
 //! - The health page of a terminating host stays at 200, because a Network Load Balancer resets the connections of an
 //!   unhealthy target. It changes to 503 only if the host cannot deregister.
 //! - The hook also waits for the volumes of the host: see [`evacuation`](crate::evacuation).
@@ -26,6 +26,7 @@
 //! | the APIs of AWS fail, or a permission is missing | the node still drains, and the hook ends by its timeout |
 //! | a drain would outlast a spot notice | the task stops early enough for its grace period |
 //! | many hosts get a rebalance recommendation | it pauses a node only while at most a third of the nodes have notices |
+//! | EC2 cannot be asked about a terminating host that is down | its node is removed after 10 minutes |
 //! | a host is terminated without notice | the leader asks EC2 about nodes that are down, and replaces a terminated manager at once |
 
 use std::time::Duration;
@@ -43,6 +44,9 @@ pub(crate) const LAST_CALL: &str = "its host is about to stop";
 
 /// Time for balancers to drop a task, for the order to stop to reach it, and for clocks that differ.
 const MARGIN: Duration = Duration::from_secs(10);
+
+/// How long a terminating host must be down to count as terminated without a word from EC2.
+const GONE_AFTER: Duration = Duration::from_secs(600);
 
 /// The command that records a node's present notice, or its end; `None` if the state has it already.
 #[must_use]
@@ -90,11 +94,12 @@ pub(crate) fn is_last_call(state: &State, task: &Task, now: Timestamp) -> bool {
     last_call(state, task).is_some_and(|at| at <= now)
 }
 
-/// The last calls of the tasks on hosts that are about to stop.
+/// The last calls of the tasks on hosts that are about to stop, and the removals of [`clean_up`].
 pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
     let warned = state.nodes().filter(|node| node.noticed().is_some());
     let tasks = warned.flat_map(|node| state.tasks_on(&node.id));
-    tasks.filter_map(|task| last_call(state, task))
+    let last_calls = tasks.filter_map(|task| last_call(state, task));
+    last_calls.chain(state.nodes().filter_map(gone_at))
 }
 
 fn last_call(state: &State, task: &Task) -> Option<Timestamp> {
@@ -103,22 +108,39 @@ fn last_call(state: &State, task: &Task) -> Option<Timestamp> {
     Some(notice.deadline?.before(needed))
 }
 
-/// Removes the nodes of terminated hosts. A manager loses its vote first.
-pub fn clean_up(state: &State) -> impl Iterator<Item = Decision> {
-    let gone = state.nodes().filter(|node| {
-        node.noticed() == Some(NoticeKind::Termination)
-            && node.status.state == NodeState::Down
-            && node.manager.is_none()
-    });
-    gone.map(|node| {
-        Decision::new(
-            Command::RemoveNode {
-                id: node.id.clone(),
-            },
-            Effect::Removed,
-            "its host was terminated",
-        )
-    })
+/// The next step for a node that is down, if EC2 says that its host was terminated. A manager loses its vote before
+/// it is removed.
+#[must_use]
+pub fn terminated(state: &State, node: &Node) -> Option<Decision> {
+    if node.status.state != NodeState::Down {
+        return None;
+    }
+    if node.noticed() == Some(NoticeKind::Termination) {
+        return node.manager.is_none().then(|| removal(node));
+    }
+    let notice = Notice::new(NoticeKind::Termination, "EC2 has terminated the instance");
+    announced(state, node, Some(notice)).map(Into::into)
+}
+
+/// Removes the nodes of terminating hosts that have been down for long.
+pub fn clean_up(state: &State, now: Timestamp) -> impl Iterator<Item = Decision> {
+    let is_gone = move |node: &&Node| gone_at(node).is_some_and(|at| at <= now);
+    state.nodes().filter(is_gone).map(removal)
+}
+
+fn gone_at(node: &Node) -> Option<Timestamp> {
+    let is_leaving = node.noticed() == Some(NoticeKind::Termination) && node.manager.is_none();
+    (is_leaving && node.status.state == NodeState::Down)
+        .then(|| node.status.since.after(GONE_AFTER))
+}
+
+fn removal(node: &Node) -> Decision {
+    let id = node.id.clone();
+    Decision::new(
+        Command::RemoveNode { id },
+        Effect::Removed,
+        "its host was terminated",
+    )
 }
 
 #[cfg(test)]
@@ -175,15 +197,33 @@ mod tests {
     }
 
     #[test]
-    fn only_terminated_hosts_are_removed_once_they_are_off() {
+    fn a_terminating_host_that_falls_silent_is_removed_only_after_a_long_time() {
         let mut world = World::new(3);
         world.notice(2, Some(Termination));
         world.notice(3, Some(Stop));
-        world.node_is(3, NodeState::Down);
-        assert_eq!(clean_up(&world.state).count(), 0);
         world.node_is(2, NodeState::Down);
-        let commands: Vec<Command> = clean_up(&world.state).map(Into::into).collect();
+        world.node_is(3, NodeState::Down);
+        assert_eq!(clean_up(&world.state, world.now).count(), 0);
+        let at = deadlines(&world.state).min().unwrap();
+        assert_eq!(at, world.now.after(GONE_AFTER));
+        let commands: Vec<Command> = clean_up(&world.state, at).map(Into::into).collect();
         assert_eq!(commands, [Command::RemoveNode { id: node_id(2) }]);
+
+        world.node_is(2, NodeState::Ready);
+        assert_eq!(clean_up(&world.state, at).count(), 0);
+    }
+
+    #[test]
+    fn a_host_that_ec2_has_terminated_is_removed_at_once() {
+        let mut world = World::new(3);
+        let next = |world: &World| {
+            let node = world.state.node(&node_id(2)).unwrap();
+            terminated(&world.state, node).map(Command::from)
+        };
+        assert_eq!(next(&world), None);
+        world.node_is(2, NodeState::Down);
+        world.ok(next(&world).unwrap());
+        assert_eq!(next(&world), Some(Command::RemoveNode { id: node_id(2) }));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarmlet_aws::{Client, ClusterRecord};
-use swarmlet_core::model::{NodeId, NodeState, Notice, NoticeKind};
+use swarmlet_core::model::NodeId;
 use swarmlet_core::notices;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -54,7 +54,7 @@ async fn publish(raft: &Raft, client: &Client) {
     }
 }
 
-/// Finds hosts that were terminated without a notice. Waiting 10 minutes for each manager could cost the quorum.
+/// Asks EC2 whether hosts that are down were terminated. Waiting 10 minutes for each manager could cost the quorum.
 async fn find_terminated(raft: &Raft, client: &Client) {
     let mut paused: BTreeMap<NodeId, Instant> = BTreeMap::new();
     loop {
@@ -62,9 +62,7 @@ async fn find_terminated(raft: &Raft, client: &Client) {
         paused.retain(|_, until| *until > Instant::now());
         let state = raft.state();
         let down = state.nodes().filter(|node| {
-            node.status.state == NodeState::Down
-                && node.noticed() != Some(NoticeKind::Termination)
-                && !paused.contains_key(&node.id)
+            notices::terminated(&state, node).is_some() && !paused.contains_key(&node.id)
         });
         let down = down.filter_map(|node| Some((node, node.lifecycle.instance.as_ref()?)));
         let Some((node, instance)) = down
@@ -78,12 +76,13 @@ async fn find_terminated(raft: &Raft, client: &Client) {
         match client.is_terminated(instance).await {
             Ok(false) => {}
             Ok(true) => {
-                let notice =
-                    Notice::new(NoticeKind::Termination, "EC2 has terminated the instance");
-                let decisions =
-                    Vec::from_iter(notices::announced(&state, node, Some(notice)).map(Into::into));
-                if let Err(error) = leader::propose(raft, &state, decisions).await {
-                    tracing::warn!(instance, %error, "cannot record a termination yet");
+                let decisions = Vec::from_iter(notices::terminated(&state, node));
+                match leader::propose(raft, &state, decisions).await {
+                    Ok(0) => {}
+                    Ok(_) => drop(paused.remove(&node.id)),
+                    Err(error) => {
+                        tracing::warn!(instance, %error, "cannot record a termination yet");
+                    }
                 }
             }
             Err(error) => {

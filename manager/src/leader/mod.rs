@@ -225,7 +225,7 @@ fn decide_by_state(state: &State, now: Timestamp) -> Vec<Decision> {
     decisions.extend(scheduler::schedule(state, now, seed));
     decisions.extend(rebalance::advance(state));
     decisions.extend(operations::advance(state, now).into_iter().map(Into::into));
-    decisions.extend(notices::clean_up(state));
+    decisions.extend(notices::clean_up(state, now));
     let last = schema::advance(state).into_iter();
     let last = last.chain(rejoin::clean_up(state));
     decisions.extend(last.chain(files::clean_up(state)).map(Into::into));

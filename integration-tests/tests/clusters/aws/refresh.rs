@@ -140,10 +140,10 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
 fn with_three_managers(fleet: &Fleet, gone: &[String], done: impl Fn() -> bool) {
     wait_until(LATER, "a drained host", || {
         let nodes = fleet.nodes()?;
-        // On a busy machine, a late heartbeat makes a node `Unknown` although it runs.
+        // On a busy machine, a late heartbeat makes a node `Unknown` or `Down` although it runs.
         let runs = |node: &&serde_json::Value| {
             let id = node["Hostname"].as_str().unwrap();
-            node["Status"] != "Down" && !gone.iter().any(|gone| gone == id)
+            !gone.iter().any(|gone| gone == id)
         };
         let managers = nodes.iter().filter(|node| node["ManagerStatus"] != "");
         let managers = managers.filter(runs);
