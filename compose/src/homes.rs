@@ -217,7 +217,7 @@ impl Chooser<'_> {
             None if exists => {
                 if let Some(outer) = outer {
                     wish.item.warn(format!(
-                        "{path} stays in its volume {}, separate from {} in volume {}: to share the data, copy it \
+                        "{path} stays in its volume {}, separate from ./{} in volume {}: to share the data, copy it \
                          there, remove the stack and the first volume, and deploy again",
                         own.volume, outer.subpath, outer.volume
                     ));
@@ -229,7 +229,7 @@ impl Chooser<'_> {
         };
         let Some(home) = left else { return Some(own) };
         wish.item.warn(format!(
-            "{path} stays at {} in volume {}, that of a directory above it: for a new volume, write the mount in the \
+            "{path} stays at ./{} in volume {}, that of a directory above it: for a new volume, write the mount in the \
              long form with x-volume: NAME",
             home.subpath, home.volume
         ));

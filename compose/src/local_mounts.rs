@@ -191,8 +191,7 @@ impl Local<'_> {
         self.item.note(match home {
             Some(home) if home.is_per_slot => format!("{travels}: volume {names} keeps its changes"),
             Some(home) if !home.subpath.is_empty() => format!(
-                "{path} is {} in volume {names}, that of a directory above it: the tasks run on the node of that volume",
-                home.subpath
+                "{path} shares volume {names} with a directory above it: the tasks run on the node of that volume"
             ),
             Some(_) if files == 0 => format!("{path} has no files: volume {names} keeps the data"),
             Some(_) => travels,
@@ -237,8 +236,8 @@ impl Local<'_> {
              :ro, and its tasks can run on every node"
         ));
         let replaces = self.item.message(format!(
-            "{path} had no files at the last deployment, and now has some. They would replace files with the same \
-             names in volume {volume}: remove them, or mount them from another directory"
+            "{path} had no files at the last deployment, and now has some. They would mix with the data in \
+             volume {volume}: remove them, or mount them from another directory"
         ));
         shipped.filled.insert(place, replaces);
     }

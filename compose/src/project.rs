@@ -46,7 +46,7 @@ pub struct Stack {
     /// What becomes of paths, and what may work differently than under Compose.
     pub notes: Vec<Message>,
     /// Volumes that get files of the user's machine, with the subpath. Each has the error for the case that it had no
-    /// such files before: they would replace data of the same name.
+    /// such files before: they would mix with its data.
     pub filled: BTreeMap<(String, String), Message>,
     /// The paths that the caller must pack and send.
     pub large: Vec<LargePath>,

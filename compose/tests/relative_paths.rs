@@ -140,7 +140,7 @@ fn data_stays_in_its_volume() {
             &deployed,
             &NESTED[1..],
             "s_media/in:/in",
-            "stays at in in volume s_media",
+            "stays at ./in in volume s_media",
         );
     }
     let named = "a {type: bind, source: ./media, target: /m, x-volume: films}";
@@ -148,7 +148,7 @@ fn data_stays_in_its_volume() {
         &running(&[named, NESTED[1]]),
         &NESTED[1..],
         "s_films/in:/in",
-        "stays at in",
+        "stays at ./in",
     );
     check(
         &running(&NESTED),

@@ -156,6 +156,10 @@ impl<'a> Changes<'a> {
         });
         let services = services.collect();
         notes::print(stack, &existing, &args.plan);
+        let running = existing.values().map(|service| &service.spec);
+        for warning in hidden::warnings(stack, running, |name| files.brings_config(name)) {
+            eprintln!("warning: {warning}");
+        }
         if !args.prune {
             for old in pruned.drain(..) {
                 let name = old.spec.name;

@@ -8,7 +8,8 @@
 //! |---|---|---|
 //! | unchanged | anything, or removed | stays, unless it is missing and the mount needs it |
 //! | new or changed | missing, empty or as last sent | replaced |
-//! | new or changed | changed by a container | replaced; the old one stays as `.NAME.replaced-1` |
+//! | new or changed | written by a container, or has a journal | stays: a database of the user's machine must never replace that of the cluster |
+//! | the journal of such a database | anything | stays: the program would apply the journal to the wrong database |
 //! | removed | as last sent | removed |
 //! | removed | changed by a container | stays |
 //!
@@ -46,6 +47,9 @@ const MOST_BYTES: u64 = 4 << 20;
 
 /// A file is written under this name, and then renamed.
 const UNFINISHED: &str = ".swarmlet-unfinished";
+
+/// What SQLite and DuckDB add to the name of a database for its journal.
+const JOURNALS: [&str; 4] = ["-wal", "-shm", "-journal", ".wal"];
 
 /// Short, because ext4 has 4 KiB for all attributes of a directory, which may have 200 files and 200 subdirectories.
 type Digest = [u8; 4];
@@ -145,7 +149,9 @@ impl Filler {
             let now = match entry {
                 Tree::Covered => sent,
                 Tree::File(access, content) => {
-                    self.file(&inside(own).join(name), *access, content, sent)?;
+                    if !is_foreign_journal(own, name, entries)? {
+                        self.file(&inside(own).join(name), *access, content, sent)?;
+                    }
                     Some(short(content))
                 }
                 Tree::Directory(..) => {
@@ -187,6 +193,14 @@ impl Filler {
             // It may be a mount point in a running container, which would lose that mount.
             return write(OpenOptions::new().write(true).open(inside(found))?);
         }
+        let is_known = old.is_some_and(|old| old == content || Some(short(&old)) == sent);
+        if (!is_known || has_journal(path)) && path.symlink_metadata().is_ok() {
+            tracing::warn!(
+                name = ?path.file_name().unwrap_or_default(),
+                "a file of a relative path is not replaced, because a container has written it"
+            );
+            return Ok(());
+        }
         let unfinished = path.with_file_name(UNFINISHED);
         // Usually it does not exist. After any other failure, it cannot be created.
         let _ = fs::remove_file(&unfinished);
@@ -198,27 +212,34 @@ impl Filler {
                 .mode(0o600)
                 .open(&unfinished)?,
         )?;
-        let is_known = old.is_some_and(|old| old == content || Some(short(&old)) == sent);
-        if !is_known && path.symlink_metadata().is_ok() {
-            set_aside(path)?;
-        }
         fs::rename(unfinished, path)
     }
 }
 
-/// Keeps what a container has written under a hidden name, which patterns such as `*.conf` do not match.
-fn set_aside(path: &Path) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let name = &name[..name.floor_char_boundary(200)];
-    let mut names = (1..10_000).map(|n| path.with_file_name(format!(".{name}.replaced-{n}")));
-    let free = names.find(|path| path.symlink_metadata().is_err());
-    let free =
-        free.ok_or_else(|| io::Error::other(format!("too many copies of {name}: remove them")))?;
-    tracing::warn!(
-        name,
-        "a deployment replaces a file that a container has changed, and keeps a hidden copy"
-    );
-    fs::rename(path, free)
+/// Whether a file may be a database whose changes are still in its journal.
+fn has_journal(path: &Path) -> bool {
+    JOURNALS.iter().any(|end| {
+        let mut journal = path.as_os_str().to_owned();
+        journal.push(end);
+        fs::symlink_metadata(journal).is_ok_and(|found| found.len() > 0)
+    })
+}
+
+/// Whether `name` is the journal of a database among `entries`, and the directory has another version of that database.
+/// The database sorts before its journal, so it is already filled.
+fn is_foreign_journal(
+    directory: &File,
+    name: &str,
+    entries: &BTreeMap<String, Tree>,
+) -> io::Result<bool> {
+    let database = JOURNALS.iter().find_map(|end| name.strip_suffix(*end));
+    let Some((database, Tree::File(_, sent))) = database.and_then(|it| entries.get_key_value(it))
+    else {
+        return Ok(false);
+    };
+    let found = regular(&inside(directory).join(database))?;
+    let content = found.as_ref().map(read).transpose()?.flatten();
+    Ok(content.as_ref() != Some(sent))
 }
 
 /// Removes the files of a record that no container has changed. Directories stay: another container may have mounted one.
@@ -239,6 +260,7 @@ fn remove(directory: &File, gone: &Record, depth: usize) -> io::Result<()> {
             save(&inner, &files, &Record::new())?;
         } else if let Some(file) = regular(&path)?
             && read(&file)?.is_some_and(|content| short(&content) == sent)
+            && !has_journal(&path)
         {
             fs::remove_file(path)?;
         }

@@ -45,7 +45,7 @@ fn listed(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn changes_of_containers_stay_until_the_user_changes_the_file() {
+fn changes_of_containers_stay() {
     let volume = tempfile::tempdir().unwrap();
     let volume = volume.path();
     let first = ["a=1", "b=1", "c=1", "empty"];
@@ -58,8 +58,32 @@ fn changes_of_containers_stay_until_the_user_changes_the_file() {
     send(volume, &first);
     assert_eq!(listed(volume), ["a=own", "c=1", "empty"]);
     send(volume, &["a=2", "b=2", "c=2"]);
-    let expected = [".a.replaced-1=own", "a=2", "b=2", "c=2", "empty"];
-    assert_eq!(listed(volume), expected);
+    assert_eq!(listed(volume), ["a=own", "b=2", "c=2", "empty"]);
+    // Once the user has copied the file by hand, changes arrive again.
+    fs::write(volume.join("a"), "2").unwrap();
+    send(volume, &["a=3"]);
+    assert_eq!(listed(volume), ["a=3", "empty"]);
+}
+
+#[test]
+fn a_database_of_the_users_machine_replaces_none_in_the_volume() {
+    let volume = tempfile::tempdir().unwrap();
+    let volume = volume.path();
+    send(volume, &["conf=1"]);
+    fs::write(volume.join("db"), "own").unwrap();
+    for _ in 0..2 {
+        send(
+            volume,
+            &["conf=2", "db=1", "db-wal=1", "new=1", "new-wal=1"],
+        );
+        assert_eq!(listed(volume), ["conf=2", "db=own", "new-wal=1", "new=1"]);
+    }
+    // The changes of `new` are in its journal.
+    fs::write(volume.join("new-wal"), "own").unwrap();
+    for entries in [&["new=2"][..], &[]] {
+        send(volume, entries);
+        assert_eq!(listed(volume), ["db=own", "new-wal=own", "new=1"]);
+    }
 }
 
 #[test]
@@ -78,9 +102,8 @@ fn mount_points_of_the_first_release_get_their_contents() {
     let volume = tempfile::tempdir().unwrap();
     let volume = volume.path();
     fs::write(volume.join("a"), "").unwrap();
-    fs::write(volume.join("b"), "hidden").unwrap();
     send(volume, &["a=1", "b=1"]);
-    assert_eq!(listed(volume), [".b.replaced-1=hidden", "a=1", "b=1"]);
+    assert_eq!(listed(volume), ["a=1", "b=1"]);
 }
 
 #[test]
@@ -106,11 +129,12 @@ fn links_are_not_followed() {
     for name in ["a", UNFINISHED] {
         symlink(outside.join("a"), volume.join(name)).unwrap();
     }
-    send(volume, &["a=1", "in", "in/b=1"]);
+    send(volume, &["a=1", "c=1", "in", "in/b=1"]);
     for (subpath, tree) in [("in", directory()), ("in/a", file("1"))] {
         let error = fill(volume, subpath, &tree, None).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}");
     }
     assert_eq!(listed(outside), ["a="]);
-    assert_eq!(fs::read(volume.join("a")).unwrap(), b"1");
+    assert!(volume.join("a").is_symlink());
+    assert_eq!(fs::read(volume.join("c")).unwrap(), b"1");
 }

@@ -67,6 +67,12 @@ impl<'a> Files<'a> {
         })
     }
 
+    /// Whether the deployment brings this config with a content that the cluster does not have.
+    pub(super) fn brings_config(&self, name: &str) -> bool {
+        let mut changed = self.changed.iter().filter(|file| file.is_other_content);
+        changed.any(|file| file.kind == FileKind::Config && file.spec.name == name)
+    }
+
     /// The files to create, for a plan: without their contents.
     pub(super) fn planned(&self) -> impl Iterator<Item = Change> {
         let changed = self.changed.iter().filter(|file| file.is_other_content);

@@ -1,11 +1,14 @@
-//! Data in volumes that files of the user's machine would replace.
+//! Files of the user's machine that meet the data of containers in a volume.
 //!
 //! A directory without files becomes a volume. Later, `docker compose up` on the user's machine may have put a database
-//! into the directory. In the container, this file would replace the volume's file with the data.
+//! into the directory. Its files must not mix with those of the cluster's database, so this is an error.
+//!
+//! In a directory that always had files, a node keeps each file that a container has written. Only the node knows which
+//! these are, so the user gets a warning for each file that may not arrive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use swarmlet_compose::Message;
+use swarmlet_compose::{Message, Stack};
 use swarmlet_core::model::{ContainerSpec, MountKind, ServiceSpec};
 
 /// The error for the first volume that gets files, and had none in a service that runs. `filled` are the volumes with
@@ -26,6 +29,38 @@ pub(super) fn error<'a>(
     })
 }
 
+/// A warning for each service that gets new contents for files in a volume that `running` services use. `is_changed` gets
+/// the name of a config.
+pub(super) fn warnings<'a>(
+    stack: &Stack,
+    running: impl IntoIterator<Item = &'a ServiceSpec>,
+    is_changed: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let containers = running.into_iter().flat_map(|spec| &spec.task.containers);
+    let mounts = containers.flat_map(|container| &container.mounts);
+    let used: BTreeSet<&str> = mounts.map(|mount| mount.source.as_str()).collect();
+    let warnings = stack.services.iter().filter_map(|service| {
+        let container = service.spec.task.container()?;
+        let is_at_risk = |target: &str| {
+            let path = container.local_path(target);
+            let volume = path.and_then(|path| container.volume_of(path));
+            volume.is_some_and(|it| !it.read_only && used.contains(it.source.as_str()))
+        };
+        let files = container.configs.iter();
+        let files = files.filter(|file| is_changed(&file.name) && is_at_risk(&file.target));
+        let targets: Vec<&str> = files.map(|file| file.target.as_str()).collect();
+        (!targets.is_empty()).then(|| {
+            format!(
+                "service {} gets your new {}, unless a container has written such a file: its version then stays. \
+                 Check with swarmlet exec, or add :ro if containers only read",
+                service.spec.name,
+                targets.join(", ")
+            )
+        })
+    });
+    warnings.collect()
+}
+
 fn has_files(container: &ContainerSpec, directory: &str) -> bool {
     let directory = format!("{}/", directory.trim_end_matches('/'));
     container
@@ -38,7 +73,7 @@ mod tests {
     use std::io;
     use std::path::Path;
 
-    use swarmlet_compose::{Found, Source, Stack, stack};
+    use swarmlet_compose::{Found, Source, stack};
 
     use super::*;
 
@@ -60,6 +95,19 @@ mod tests {
             }
         };
         stack(&source, &read).unwrap()
+    }
+
+    #[test]
+    fn a_changed_file_in_a_used_volume_gets_a_warning() {
+        let stack = deployed(Some("app.db"));
+        let running = [&stack.services[0].spec];
+        let found = warnings(&stack, running, |name| name == "shop_data-app.db").concat();
+        assert!(
+            found.contains("shop_db gets your new /data/app.db,"),
+            "{found}"
+        );
+        assert!(warnings(&stack, running, |_| false).is_empty());
+        assert!(warnings(&stack, [], |_| true).is_empty());
     }
 
     #[test]
