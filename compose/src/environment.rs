@@ -20,7 +20,7 @@ pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
         }
         let outer = project.variables(&environment);
         for (name, value) in environment.pairs() {
-            // A variable without a value takes the one of the caller's environment. Without that, it is not set at all.
+            // A variable without a value takes the one of the caller's environment. Without that, it is removed.
             let value = value.or_else(|| {
                 let value = outer.get(&name)?;
                 environment.spend(0, value.len())?;
@@ -53,6 +53,7 @@ pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
         }
     }
     variables.retain(|name, _| !unset.contains(name));
+    unset.retain(|name| !own.contains_key(name) && is_plain(name));
     variables.extend(own);
     let entry = |(name, value): (String, String)| {
         if value.contains(INVALID) {
@@ -62,7 +63,14 @@ pub(crate) fn read(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
         }
         format!("{name}={}", literal(value))
     };
-    variables.into_iter().map(entry).collect()
+    // A name without a value removes the variable of the image.
+    variables.into_iter().map(entry).chain(unset).collect()
+}
+
+/// Whether an image can be expected to have a variable with this name. Other names could be invalid in a specification.
+fn is_plain(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    !name.is_empty() && name.chars().all(is_allowed)
 }
 
 fn warn_about_number(entry: &Item<'_>) {

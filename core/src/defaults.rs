@@ -89,6 +89,22 @@ mod tests {
     }
 
     #[test]
+    fn a_variable_without_a_value_comes_with_the_next_change() {
+        let mut world = upgraded();
+        let before = stored(&world);
+        assert!(!change(&mut world, |it| {
+            it.task.containers[0].env.push("A".to_owned());
+        }));
+        assert_eq!(stored(&world).spec, before.spec);
+        assert!(change(&mut world, |it| it.task.force_update = 1));
+        assert!(change(&mut world, |it| {
+            it.task.force_update = 1;
+            it.task.containers[0].env.push("A".to_owned());
+        }));
+        assert_eq!(stored(&world).spec.task.containers[0].env, ["A"]);
+    }
+
+    #[test]
     fn a_new_service_has_them() {
         let mut asked = spec("web", 1);
         choose(&World::new(1).state, None, &mut asked);

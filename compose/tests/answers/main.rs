@@ -86,7 +86,9 @@ fn facts(spec: &ServiceSpec) -> BTreeSet<String> {
         );
     }
     found.extend(log.map(|log| format!("log {}", log.name)));
-    found.extend(container.env.iter().map(|entry| format!("env {entry}")));
+    // The recorded answers leave out variables without a value.
+    let set = container.env.iter().filter(|entry| entry.contains('='));
+    found.extend(set.map(|entry| format!("env {entry}")));
     found.extend(
         container
             .settings

@@ -32,6 +32,8 @@ pub(super) async fn deploy(
         // Such a manager would keep the mounts, and drop what gives them their contents.
         for container in &mut put.spec.task.containers {
             *container = container.without_local_paths();
+            // It would replace the tasks of an unchanged file for a variable without a value.
+            container.env.retain(|entry| entry.contains('='));
         }
         if let Some(service) = state.service_named(&put.spec.name) {
             continue_service(&state, service, &mut put.spec);
