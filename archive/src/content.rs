@@ -13,8 +13,10 @@
 //! | a link that leads outside | is replaced by what it leads to |
 //! | a link to nothing, a socket, a FIFO, a device | is left out, and listed in [`Packed::left_out`] |
 //! | a link back to a directory that is being packed, by a way outside | an error |
+//! | links that lead outside to the same directories on countless ways | an error |
 //! | a file whose size changes while it is read | an error |
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
@@ -24,6 +26,9 @@ use tar::{Archive, Builder, EntryType, Header};
 
 /// The name of the packed file or directory in the stream.
 pub const TOP: &str = "content";
+
+/// How often links may lead to directories that are already packed. 30 directories with two links each make a billion ways.
+const MAX_REPEATS: usize = 200;
 
 /// What [`pack`] accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +67,8 @@ pub fn pack(
         skip,
         limits,
         open: Vec::new(),
+        seen: BTreeSet::new(),
+        repeats: 0,
         packed: Packed::default(),
     };
     packer.add(&top, Path::new(""))?;
@@ -100,6 +107,9 @@ struct Packer<'a> {
     limits: Limits,
     /// The device and inode of each directory that is being packed.
     open: Vec<(u64, u64)>,
+    /// The same for all directories so far.
+    seen: BTreeSet<(u64, u64)>,
+    repeats: usize,
     packed: Packed,
 }
 
@@ -151,6 +161,13 @@ impl Packer<'_> {
         if self.open.contains(&identity) {
             let text = "it leads back to a directory above it";
             return Err(at(path)(io::Error::other(text)));
+        }
+        self.repeats += usize::from(!self.seen.insert(identity));
+        if self.repeats > MAX_REPEATS {
+            return Err(at(&self.top)(io::Error::other(format!(
+                "its links lead to the same directories more than {MAX_REPEATS} times: remove the links, or mount a \
+                 directory that contains their targets"
+            ))));
         }
         self.open.push(identity);
         let entries = fs::read_dir(path).map_err(at(path))?;

@@ -113,6 +113,24 @@ fn links_work_at_the_destination() {
 }
 
 #[test]
+fn links_in_diamonds_are_refused_early() {
+    let source = directory(&[]);
+    let level = |number: u32| source.path().join(number.to_string());
+    for number in 0..=30 {
+        fs::create_dir(level(number)).unwrap();
+    }
+    for number in 0..30 {
+        for name in ["a", "b"] {
+            symlink(level(number + 1), level(number).join(name)).unwrap();
+        }
+    }
+    let (bytes, entries) = (0, 1000);
+    let limits = Limits { bytes, entries };
+    let error = pack(&level(0), &|_| false, limits, &mut io::sink()).unwrap_err();
+    assert!(error.to_string().contains("more than 200 times"), "{error}");
+}
+
+#[test]
 fn the_limits_are_exact() {
     let kind = |top: &TempDir| packed(top.path()).map(drop).map_err(|error| error.kind());
     let source = directory(&[]);
