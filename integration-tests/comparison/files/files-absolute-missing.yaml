@@ -5,4 +5,4 @@
 # warning: must exist on the host of each task
 # manual: an absolute path, other than those of every host
 services:
-  app: {image: probe, volumes: ["${OUTSIDE}/missing:/data"], command: []}
+  app: {image: probe, volumes: ["${OUTSIDE}/missing:/data"], entrypoint: [sh, -c, "echo probe ended; exec sleep 3600"]}
