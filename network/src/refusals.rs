@@ -113,7 +113,10 @@ async fn refuse(bridge: &str, sender: &Socket, tables: &Tables) -> io::Result<()
             let (len, _) = recv(&attempts, &mut packet[..], RecvFlags::empty())?;
             Ok(len)
         };
-        let received = attempts.async_io(Interest::READABLE, receive).await?;
+        // A bridge that is down or gone shows only as an error. With `READABLE` alone, that error would wait for the
+        // first connection, and end the watch when a container begins to need it.
+        let interest = Interest::READABLE | Interest::ERROR;
+        let received = attempts.async_io(interest, receive).await?;
         let Some(attempt) = Attempt::parse(&packet[..received]) else {
             continue;
         };
