@@ -1,8 +1,9 @@
 //! Decides what a name means to a container. Pure.
 //!
 //! The first match counts: the names of services, then the host names of tasks, first in the asker's stack and then in
-//! all. Within each step, the network of the question comes first. A host name that is also a service's name thus means
-//! the service's address, which stays when the task is replaced.
+//! all. A host name that is also a service's name thus means the service's address, which stays when the task is
+//! replaced. Within each step, networks count in the engine's order: by name, the internal ones last. A program that
+//! binds a name so gets the address to which its published ports lead, and clients in the same networks ask for it.
 //!
 //! | name | addresses |
 //! |---|---|
@@ -14,7 +15,7 @@
 //!
 //! A peer is a task of the same service, or one that awaits its health. If a row has no task, it means the tasks that are
 //! closest to serving. A task without an [`Identity`](crate::table::Identity) has no host names, awaits nothing, and
-//! has no preference for its stack or for itself.
+//! has no preference for its stack or for itself. The network of its question comes first.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -63,11 +64,15 @@ pub(crate) fn look_up(index: &Index, asker: Ipv4Addr, name: &Name) -> Meaning {
     let Some((_, Holder::Task(service, task))) = index.holder(asker) else {
         return Meaning::Unknown;
     };
+    let mut networks = index.networks_of(asker);
+    if task.identity.is_some() {
+        networks.sort_by_key(|&network| (network.is_internal, &network.name));
+    }
     let asker = Asker {
         index,
         service,
         task,
-        networks: index.networks_of(asker),
+        networks,
     };
     if let Some(address) = reversed(name)
         && let Some(network) = index.network(address)

@@ -2,9 +2,11 @@
 services:
   peer:
     image: probe
+    environment: {PEERS: "${TASKS}peer"}
     command:
       - serve peer
-      - soon has_addresses 3 ${TASKS}peer
-      - for peer in $$(addresses ${TASKS}peer); do soon get $$peer; done && touch /tmp/ready
+      - soon has_addresses 3 $$PEERS
+      - soon has_addresses 3 peer
+      - for peer in $$(addresses $$PEERS); do soon get $$peer; done && touch /tmp/ready
     healthcheck: {test: test -e /tmp/ready, interval: 1s, retries: 60}
     deploy: {replicas: 3}

@@ -5,6 +5,7 @@ services:
   web:
     image: probe
     command: ["serve web $$(addresses $$(hostname) | head -n 1):80"]
-    networks: [back, front]
+    networks: [front, back]
     ports: ["8101:80"]
+  client: {image: probe, command: [soon get web], networks: [front, back]}
 networks: {back: {}, front: {}}

@@ -235,16 +235,43 @@ fn peers_find_starting_tasks_and_clients_prefer_ready_ones() {
     check(&table, WEB, "tasks.db.", "10.208.0.32");
 }
 
+/// Puts the whole service `web` into the second network, where its task was one of `other` so far.
+fn join_second_network(table: &mut Table) {
+    let mut web = table.networks[0].services[1].clone();
+    web.address = Some([10, 209, 0, 11].into());
+    web.tasks[0].address = table.networks[1].services[0].tasks.remove(0).address;
+    table.networks[1].services.push(web);
+}
+
+#[test]
+fn names_lead_to_the_network_of_the_published_ports_first() {
+    let mut table = identified([Ready; 2], Ready);
+    join_second_network(&mut table);
+    table.networks[1].services[0].aliases = vec!["db".to_owned()];
+    let first_is = |table: &Table, own, db| {
+        for asker in [WEB, [10, 209, 0, 40]] {
+            check(table, asker, "web.", own);
+            check(table, asker, "db.", db);
+        }
+    };
+    first_is(&table, "10.208.0.20", "10.208.0.10");
+    table.networks[1].name = "back".to_owned();
+    first_is(&table, "10.209.0.40", "10.209.0.10");
+    table.networks[1].is_internal = true;
+    first_is(&table, "10.208.0.20", "10.208.0.10");
+}
+
 #[test]
 fn the_own_stack_wins_over_a_foreign_one() {
     let mut table = identified([Ready; 2], Ready);
     table.networks[0].services[0].stack = "foreign".to_owned();
     table.networks[0].services[1].stack = "shop".to_owned();
+    join_second_network(&mut table);
     let own = &mut table.networks[1].services[0];
     (own.stack, own.aliases) = ("shop".to_owned(), vec!["db".to_owned()]);
-    example::identify(&mut own.tasks[1], Ready, 2, &["db-alias"]);
+    example::identify(&mut own.tasks[0], Ready, 2, &["db-alias"]);
     check(&table, WEB, "db.", "10.209.0.10");
-    check(&table, WEB, "tasks.db.", "10.209.0.40 10.209.0.21");
+    check(&table, WEB, "tasks.db.", "10.209.0.21");
     check(&table, WEB, "db-alias.", "10.209.0.21");
     check(&table, WEB, "db.net208.", "10.208.0.10");
     check(&table, WEB, "pg1.", "10.208.0.31");
