@@ -42,11 +42,21 @@ pub(super) async fn ask(
         .iter()
         .flat_map(|service| &service.spec.task.containers);
     let names: BTreeSet<String> = containers.map(|one| one.image.clone()).collect();
-    stream::iter(&names - built)
+    let images: BTreeMap<String, Image> = stream::iter(&names - built)
         .map(|name| one(name, flags, client))
         .buffer_unordered(AT_ONCE)
         .try_collect()
-        .await
+        .await?;
+    let builds = stack.services.iter().filter_map(|one| one.build.as_ref());
+    for name in builds.map(|one| &one.image).collect::<BTreeSet<_>>() {
+        let query = images.get(name).and_then(|image| image.query.as_ref());
+        if query.is_some_and(|query| query.answers.iter().any(|one| one.error.is_some())) {
+            eprintln!(
+                "warning: image {name} is not built, because its service has both image and build: add --build to build it"
+            );
+        }
+    }
+    Ok(images)
 }
 
 async fn one(name: String, flags: &ImageFlags, client: &Client) -> Result<(String, Image)> {
