@@ -1,13 +1,18 @@
-//! Packs a directory as the context of a build on another machine.
+//! Packs a directory as the context of a build on another machine, and unpacks it there.
+//!
+//! `docker build` could read the archive itself. But BuildKit applies no `.dockerignore` to an archive, so `COPY . .`
+//! would put the Dockerfile into the image.
 
+use std::error::Error;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use tar::{Builder, EntryType, Header};
+use tar::{Archive, Builder, EntryType, Header};
 
 use crate::ignore::Ignored;
 
@@ -61,6 +66,49 @@ pub fn pack<W: Write>(directory: &Path, dockerfile: Dockerfile<'_>, to: W) -> io
     archive.into_inner()?.finish().map(drop)
 }
 
+/// A context on the disk. It is removed in the background when this is dropped.
+#[derive(Debug)]
+pub struct Unpacked(PathBuf);
+
+impl Unpacked {
+    /// Unpacks the output of [`pack`] into a new directory in `parent`. This blocks.
+    ///
+    /// # Errors
+    /// The archive is damaged, or the disk is full.
+    pub fn new(from: impl Read, parent: &Path) -> io::Result<Self> {
+        fs::create_dir_all(parent)?;
+        let private = fs::Permissions::from_mode(0o700);
+        let directory = tempfile::Builder::new()
+            .permissions(private)
+            .tempdir_in(parent)?;
+        let unpacked = Self(directory.keep());
+        let mut archive = Archive::new(GzDecoder::new(from));
+        archive.set_preserve_permissions(true);
+        archive.unpack(&unpacked.0).map_err(|error| {
+            let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
+            let cause = chain.last().map(ToString::to_string).unwrap_or_default();
+            io::Error::new(error.kind(), format!("cannot unpack the context: {cause}"))
+        })?;
+        // The checksum follows the last file.
+        io::copy(&mut archive.into_inner(), &mut io::sink())?;
+        Ok(unpacked)
+    }
+
+    /// The directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Unpacked {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        // The owner of the parent directory removes what remains.
+        let _remains = std::thread::Builder::new().spawn(move || fs::remove_dir_all(path));
+    }
+}
+
 /// `prefix` is the path of the directory in the context: empty, or with a slash at its end.
 fn add_directory<W: Write>(
     archive: &mut Builder<W>,
@@ -106,7 +154,7 @@ fn add<W: Write>(archive: &mut Builder<W>, path: &Path, name: &Path) -> io::Resu
             fs::read_link(path)?,
         )
     } else if found.is_file() {
-        let mut data = io::Read::take(File::open(path)?, found.len());
+        let mut data = File::open(path)?.take(found.len());
         archive.append_data(
             &mut described(EntryType::Regular, found.len()),
             name,
@@ -165,7 +213,7 @@ mod tests {
         let packed = || {
             let mut bytes = Vec::new();
             pack(top.path(), Dockerfile::Default, &mut bytes).unwrap();
-            let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
+            let mut archive = Archive::new(GzDecoder::new(&bytes[..]));
             let entries = archive.entries().unwrap();
             let paths = entries.map(|entry| entry.unwrap().path().unwrap().display().to_string());
             paths.collect::<Vec<_>>().join(" ")
@@ -174,5 +222,24 @@ mod tests {
         assert_eq!(packed(), format!("out/app src src/a src/link {own}"));
         write("Dockerfile.dockerignore", "*\n!.env");
         assert_eq!(packed(), format!(".env {own}"));
+    }
+
+    #[test]
+    fn a_context_arrives_with_its_modes_and_links_or_not_at_all() {
+        let (top, parent) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::write(top.path().join("run"), "x").unwrap();
+        fs::set_permissions(top.path().join("run"), fs::Permissions::from_mode(0o775)).unwrap();
+        std::os::unix::fs::symlink("/absent", top.path().join("link")).unwrap();
+        let mut bytes = Vec::new();
+        pack(top.path(), Dockerfile::Text("FROM a"), &mut bytes).unwrap();
+        let unpacked = Unpacked::new(&bytes[..], parent.path()).unwrap();
+        let at = |name| unpacked.path().join(name);
+        assert_eq!(fs::read_to_string(at(DOCKERFILE)).unwrap(), "FROM a");
+        assert_eq!(fs::read_link(at("link")).unwrap(), Path::new("/absent"));
+        let mode = fs::metadata(at("run")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o7777, 0o775);
+        for length in [bytes.len() / 2, bytes.len() - 1] {
+            assert!(Unpacked::new(&bytes[..length], parent.path()).is_err());
+        }
     }
 }

@@ -87,8 +87,10 @@ pub struct Job {
     pub arguments: Vec<String>,
     /// Further variables, for secrets.
     pub environment: Vec<(String, String)>,
-    /// The standard input: a context or a Dockerfile.
+    /// The standard input: a Dockerfile.
     pub input: Option<File>,
+    /// The working directory, if it is not that of this process.
+    pub directory: Option<PathBuf>,
 }
 
 /// What the engine says about an image.
@@ -315,6 +317,9 @@ impl Docker {
             .env("BUILDKIT_PROGRESS", "plain")
             // The cluster stores no attestations, and some engines cannot load them.
             .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
+        if let Some(directory) = &job.directory {
+            command.current_dir(directory);
+        }
         if let Some(input) = &job.input {
             let mut input = input.try_clone().map_err(failed)?;
             input.rewind().map_err(failed)?;

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
+use swarmlet_builder::context::Unpacked;
 use swarmlet_builder::{Docker, Export, Job, export};
 use swarmlet_core::model::{Digest, Platform};
 use swarmlet_proto::blobs::Source;
@@ -29,9 +30,14 @@ pub(super) async fn answer(
     let mut job = Job {
         arguments: request.arguments,
         environment: request.environment.into_iter().collect(),
-        input: None,
+        ..Job::default()
     };
-    if request.has_input {
+    let mut context = None;
+    if let Some(last) = job.arguments.last_mut().filter(|last| last.as_str() == "-") {
+        ".".clone_into(last);
+        let unpacked = context.insert(unpack(directory, link).await?);
+        job.directory = Some(unpacked.path().to_owned());
+    } else if request.has_input {
         let mut file = docker.temporary_file().map_err(io::Error::other)?;
         let read = link
             .input
@@ -46,7 +52,7 @@ pub(super) async fn answer(
         // The manager sends nothing during a build, so this is the end of the call.
         _ = link.input.part() => return Err(io::Error::other("the build was cancelled")),
     };
-    drop(job);
+    drop((job, context));
     let exported = exported(&docker, &name, &request.platform, link).await;
     docker.forget(&name).await;
     let Export {
@@ -65,6 +71,19 @@ pub(super) async fn answer(
     };
     link.output.send(&event(Kind::Built(built))).await?;
     serve(source, link).await
+}
+
+/// The first call of a process removes the contexts that a killed one has left.
+async fn unpack(directory: &Path, link: &mut Link) -> io::Result<Unpacked> {
+    static CLEANED: Once = Once::new();
+    let parent = directory.join("builds");
+    let read = link.input.read_with(move |body| {
+        // Usually, there is no such directory.
+        CLEANED.call_once(|| drop(std::fs::remove_dir_all(&parent)));
+        let unpacked = Unpacked::new(&mut *body, &parent)?;
+        io::copy(body, &mut io::sink()).map(|_| unpacked)
+    });
+    read.await
 }
 
 async fn exported(

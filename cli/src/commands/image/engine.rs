@@ -116,7 +116,7 @@ pub(super) async fn build_here(
     let mut job = Job {
         arguments: asked.arguments,
         environment: asked.environment,
-        input: None,
+        ..Job::default()
     };
     if let Input::Dockerfile(text) = asked.input {
         job.input
