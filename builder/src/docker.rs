@@ -245,7 +245,11 @@ impl Docker {
     pub(crate) async fn inspect(&self, name: &str) -> Result<Inspected, DockerError> {
         let text = self
             .ask(&["image", "inspect", "--format={{json .}}", "--", name])
-            .await?;
+            .await
+            .map_err(|error| match error.to_string().contains("No such image") {
+                true => failed("the engine has no such image: build or pull it first"),
+                false => error,
+            })?;
         serde_json::from_str(&text)
             .map_err(|error| failed(format_args!("cannot read the engine's answer: {error}")))
     }
@@ -306,14 +310,7 @@ impl Docker {
             .args([format!("--platform={platform}"), format!("--tag={name}")])
             .args(&job.arguments)
             .envs(job.environment.iter().cloned())
-            .env(
-                "DOCKER_BUILDKIT",
-                if self.builder == Builder::Classic {
-                    "0"
-                } else {
-                    "1"
-                },
-            )
+            .envs((self.builder == Builder::BuildKit).then_some(("DOCKER_BUILDKIT", "1")))
             .env("BUILDKIT_PROGRESS", "plain")
             // The cluster stores no attestations, and some engines cannot load them.
             .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
