@@ -16,7 +16,7 @@ services:
   api:
     build: {context: ., args: {GREETING: hello}}
     stop_signal: SIGKILL
-    deploy: {replicas: 3}
+    deploy: {replicas: 3, update_config: {parallelism: 0}}
     ports: ['80:80']
 ";
 
@@ -25,6 +25,16 @@ ARG GREETING
 COPY . /www/
 RUN ["/busybox", "sh", "-c", "echo $GREETING >/www/greeting"]
 CMD ["/busybox", "httpd", "-f", "-h", "/www"]
+"#;
+
+/// Loads an image for another processor. Docker 20.10 ignores the architecture in `import --platform`.
+const FOREIGN: &str = r#"
+    mkdir ~/foreign; cd ~/foreign
+    tar -C /bin -chf layer.tar busybox
+    printf '{"os":"linux","architecture":"s390x","rootfs":{"type":"layers","diff_ids":["sha256:%.64s"]}}' \
+        "$(sha256sum <layer.tar)" >config.json
+    echo '[{"Config":"config.json","RepoTags":["foreign:latest"],"Layers":["layer.tar"]}]' >manifest.json
+    tar -c * | docker load
 "#;
 
 struct Story<'a> {
@@ -99,6 +109,15 @@ impl Story<'_> {
         })
     }
 
+    fn a_failed_build_shows_its_end(&self, deploy: &str) -> Result<()> {
+        let broken = r#"RUN ["/busybox", "sh", "-c", "echo tests $((6 * 7)) failed; exit 3"]"#;
+        self.laptop
+            .write("Dockerfile", &format!("{DOCKERFILE}{broken}\n"))?;
+        let failed = self.fails(&format!("{deploy} --quiet"), "tests 42 failed");
+        self.laptop.write("Dockerfile", DOCKERFILE)?;
+        failed
+    }
+
     fn first_deployment(&self) -> Result<()> {
         let laptop = &self.laptop;
         laptop.done("tar -C /bin -ch busybox | docker import - busybox")?;
@@ -143,18 +162,7 @@ impl Story<'_> {
         at_most("bytes from the laptop for a changed line", sent, 1_000_000);
         self.serves(&self.cluster.hosts[2], "two")?;
 
-        let broken = r#"RUN ["/busybox", "sh", "-c", "echo tests $((6 * 7)) failed; exit 3"]"#;
-        self.laptop
-            .write("Dockerfile", &format!("{DOCKERFILE}{broken}\n"))?;
-        for flags in ["", " --build-on host2"] {
-            let expected = if flags.is_empty() {
-                "tests 42 failed"
-            } else {
-                "the build of shop_api"
-            };
-            self.fails(&format!("swarmlet stack deploy --quiet{flags}"), expected)?;
-        }
-        self.laptop.write("Dockerfile", DOCKERFILE)?;
+        self.a_failed_build_shows_its_end("swarmlet stack deploy")?;
         self.says("swarmlet stack rollback", &["shop_api"])?;
         self.serves(&self.cluster.hosts[0], "one")
     }
@@ -189,9 +197,8 @@ impl Story<'_> {
         self.says(create, &[])?;
         self.says("swarmlet image ls", &["large:1", "shop_api", "nap"])?;
         self.fails("swarmlet image rm large:1", "nap")?;
-        self.fails("swarmlet image push absent:1", "absent:1")?;
-        self.laptop
-            .done("tar -C /bin -ch busybox | docker import --platform linux/s390x - foreign")?;
+        self.fails("swarmlet image push absent:1", "has no such image")?;
+        self.laptop.done(FOREIGN)?;
         self.fails("swarmlet image push foreign", "linux/s390x")?;
         self.says("swarmlet service rm nap", &[])?;
         wait_until(LATER, "the removal of an unused image", || {
@@ -216,6 +223,7 @@ impl Story<'_> {
         self.laptop.write("version", "three")?;
         let deploy = "DOCKER_HOST=unix:///nowhere swarmlet stack deploy --build-on";
         self.fails(&format!("{deploy} host9"), "host9")?;
+        self.a_failed_build_shows_its_end(&format!("{deploy} host2"))?;
         self.says(&format!("{deploy} host2"), &["shop_api  updated"])?;
         self.serves(host, "three")?;
         for file in ["private", ".dockerfile.swarmlet"] {
