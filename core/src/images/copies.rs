@@ -84,6 +84,12 @@ pub(super) fn wanted<'a>(state: &'a State, holders: &[NodeId], failed: &[NodeId]
 /// The nodes that should get a copy of a blob with these holders, the best first.
 #[must_use]
 pub fn targets(state: &State, holders: &[NodeId], failed: &[NodeId]) -> Vec<NodeId> {
+    // The leader asks this for each blob in each round, and must not rank all nodes every time.
+    let nodes = holders.iter().filter_map(|id| state.node(id));
+    let settled = nodes.filter(|node| counts(node) && standing(node) == Standing::Staying);
+    if settled.count() >= COPIES {
+        return Vec::new();
+    }
     let wanted = wanted(state, holders, failed).into_iter();
     let wanted = wanted.map(|node| node.id.clone());
     wanted.filter(|node| !holders.contains(node)).collect()

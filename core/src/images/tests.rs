@@ -5,7 +5,7 @@ use super::*;
 use crate::command::Command;
 use crate::model::{
     Availability, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, NodeId, NodeState,
-    NoticeKind, Platform, ServiceSpec,
+    NoticeKind, Platform, ServiceSpec, UpdateState,
 };
 use crate::testing::{World, node_id, service_id, spec};
 
@@ -85,18 +85,26 @@ fn holders(world: &World) -> String {
 }
 
 fn pinned(world: &World, image: &str) -> ServiceSpec {
-    let mut spec = spec("web", 1);
+    let mut spec = spec("web", 0);
     image.clone_into(&mut spec.task.containers[0].image);
     pin(&world.state, None, &mut spec);
     spec
 }
 
+/// Completes the update, because only then a later one can be rolled back to it.
 fn deploy(world: &mut World, image: &str) {
-    let new = pinned(world, image);
-    match world.state.service(&service_id(1)) {
-        Some(_) => world.update(1, |spec| *spec = new),
-        None => world.create(1, new),
+    let (id, new) = (service_id(1), pinned(world, image));
+    if world.state.service(&id).is_none() {
+        return world.create(1, new);
     }
+    world.update(1, |spec| *spec = new);
+    let expected = world.state.service(&id).unwrap().version;
+    world.ok(Command::SetUpdateStatus {
+        id,
+        expected,
+        state: UpdateState::Completed,
+        message: String::new(),
+    });
 }
 
 #[test]
@@ -239,6 +247,7 @@ fn only_the_node_of_a_task_may_fetch_its_blobs() {
     push(&mut world, "shop:1", 1);
     push(&mut world, "other:1", 2);
     deploy(&mut world, "shop:1");
+    world.scale(1, 1);
     world.settle();
     let node = world.members()[0].node.clone().unwrap();
     for id in [1, 2].map(node_id) {
@@ -252,7 +261,7 @@ fn the_store_stops_growing_and_keeps_what_a_rollback_needs() {
     for tags in [1, 200] {
         let mut world = World::new(3);
         push(&mut world, "shop:never-ran", 255);
-        for version in 1..=40 {
+        for version in 1..=200 {
             let name = format!("shop:{}", version % tags);
             push(&mut world, &name, version);
             deploy(&mut world, &name);
