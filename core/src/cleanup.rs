@@ -19,6 +19,7 @@
 //! | a user gives the image another name | it leaves the record: see [`is_adopted`] |
 //! | a user removes the image | it leaves the record in the next round |
 //! | no leader answers, or one of version 0.1.0 | nothing is removed |
+//! | a task ends or the daemon dies during a load | the record has the image from the start of the load |
 //! | the daemon dies between a pull and the record; the record is damaged | the image stays for good |
 //! | the daemon restarts | the grace period begins again |
 //! | a task arrives between the answer and the removal | its start finds no image, and gets it again |

@@ -9,14 +9,18 @@ use bollard::query_parameters::{
 };
 use swarmlet_core::cleanup::{self, Unused};
 use swarmlet_core::diagnosis::DiskSpace;
-use swarmlet_core::model::DiskUser;
+use swarmlet_core::model::{DiskUser, Timestamp};
+use swarmlet_proto::clock;
 
-use super::record::{self, Brought};
+use super::record::{self, Brought, Record};
 use super::{Answer, CALL_DEADLINE, DockerRuntime, directories};
 use crate::runtime::{RuntimeError, Scope};
 
 /// Time limit for removing an image, which deletes each of its files.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(300);
+
+/// How long the record waits for the image of a load whose end the node has not seen.
+const LOAD_WAIT: Duration = Duration::from_secs(3600);
 
 /// The identifiers of an engine's images before a pull or a load; `None` if the engine has not listed them.
 pub(super) struct Before(Option<Vec<String>>);
@@ -45,8 +49,8 @@ impl DockerRuntime {
 
     /// Records an image that the node has just pulled or loaded, unless the engine had it from elsewhere.
     pub(super) async fn note_brought(&self, scope: &Scope, Before(before): Before, new: Brought) {
-        let name = new.names.first().map_or("", String::as_str);
-        let Some(id) = self.id_of(name).await else {
+        let name = new.names.first().cloned().unwrap_or_default();
+        let Some(id) = self.id_of(&name).await else {
             return;
         };
         let is_new = before.is_some_and(|before| !before.contains(&id));
@@ -56,7 +60,9 @@ impl DockerRuntime {
                 brought.names.extend(new.names);
                 brought.references.extend(new.references);
                 brought.sizes.extend(new.sizes);
+                brought.loading_since_ms = None;
             }
+            drop_loading(record, &name);
         })
         .await;
     }
@@ -143,6 +149,8 @@ impl DockerRuntime {
         }
         match self.find_image(id).await? {
             None => tracing::info!(image = ?brought.references, "removed an unused image"),
+            // It goes after the container.
+            Some(_) if has_image(&self.all_containers().await?, id) => return Ok(()),
             // An image that a user has built on top of it keeps it.
             Some(_) => tracing::info!(id, "an unused image stays: the engine still needs it"),
         }
@@ -157,7 +165,12 @@ impl DockerRuntime {
         id: &str,
         brought: &Brought,
     ) -> Result<Option<Vec<String>>, RuntimeError> {
-        let names = self.find_image(id).await?.map(|found| {
+        let found = self.find_image(id).await?;
+        let is_recent = |since| clock::now().since(Timestamp(since)) < LOAD_WAIT;
+        if found.is_none() && brought.loading_since_ms.is_some_and(is_recent) {
+            return Ok(None);
+        }
+        let names = found.map(|found| {
             let lists = [found.repo_tags, found.repo_digests].into_iter();
             lists.flatten().flatten().collect::<Vec<_>>()
         });
@@ -191,6 +204,31 @@ impl DockerRuntime {
         let call = client.list_containers(Some(options));
         self.call(CALL_DEADLINE, call).await?.value()
     }
+}
+
+/// Records the identifiers that the image of a load may get. An engine completes a load even if its task has ended or
+/// the daemon has died.
+pub(super) async fn note_loading(scope: &Scope, before: &Before, ids: &[String], new: Brought) {
+    let is_new = |id: &&String| before.0.as_ref().is_some_and(|it| !it.contains(id));
+    let ids: Vec<String> = ids.iter().filter(is_new).cloned().collect();
+    let new = Brought {
+        loading_since_ms: Some(clock::now().0),
+        ..new
+    };
+    record::change(scope, move |record| {
+        record.extend(ids.into_iter().map(|id| (id, new.clone())));
+    })
+    .await;
+}
+
+/// Takes back [`note_loading`] after a load has failed.
+pub(super) async fn note_not_loaded(scope: &Scope, name: &str) {
+    let name = name.to_owned();
+    record::change(scope, move |record| drop_loading(record, &name)).await;
+}
+
+fn drop_loading(record: &mut Record, name: &str) {
+    record.retain(|_, it| it.loading_since_ms.is_none() || !it.names.contains(name));
 }
 
 async fn forget(scope: &Scope, id: &str) {

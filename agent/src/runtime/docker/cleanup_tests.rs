@@ -163,3 +163,18 @@ async fn a_damaged_record_removes_nothing_and_starts_again() {
     node.have("new:1").await;
     assert_eq!(node.discard_all().await, "old:1");
 }
+
+#[tokio::test]
+async fn an_image_is_removed_although_the_node_has_missed_the_end_of_its_load() {
+    let node = Node::new();
+    node.engine(|it| it.tag("before", "before:1"));
+    let before = node.runtime.images_before().await;
+    for id in ["before", "loaded"] {
+        let new = Brought::new(&format!("{id}:1"), "shop:1");
+        note_loading(&node.scope, &before, &[id.to_owned()], new).await;
+    }
+    assert!(node.unused().await.is_empty());
+    node.engine(|it| it.tag("loaded", "loaded:1"));
+    assert_eq!(node.unused().await, ["loaded"]);
+    assert_eq!(node.discard_all().await, "before:1");
+}

@@ -33,7 +33,7 @@ use futures_util::{StreamExt, stream};
 use swarmlet_core::images::has_room;
 use swarmlet_core::model::{ContainerSpec, Digest, ImageContent, ImageVariant};
 
-use super::cleanup::{Before, disks};
+use super::cleanup::{Before, disks, note_loading, note_not_loaded};
 use super::image::host_platform;
 use super::load_archive::Archive;
 use super::record::{self, Brought};
@@ -147,6 +147,7 @@ impl DockerRuntime {
             }
             let (image, left_out) = (load.reference, present.layers);
             tracing::info!(image, bytes, left_out, "loading");
+            note_loading(load.scope, &before, &ids, Brought::new(&load.tag, image)).await;
             let Err(reason) = self.send_and_check(load, archive, &ids).await? else {
                 let brought = Brought {
                     sizes,
@@ -156,6 +157,7 @@ impl DockerRuntime {
                 return Ok(());
             };
             self.untag(&load.tag).await?;
+            note_not_loaded(load.scope, &load.tag).await;
             if left_out == 0 {
                 return Err(refusal(load, &reason));
             }

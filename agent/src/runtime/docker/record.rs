@@ -26,6 +26,9 @@ pub(super) struct Brought {
     pub(super) references: BTreeSet<String>,
     /// The lengths of the blobs of a loaded image, by their digests. The manifest of a later load needs them.
     pub(super) sizes: BTreeMap<String, u64>,
+    /// When a load began of which the node has not seen the end, in milliseconds since 1970.
+    #[serde(default)]
+    pub(super) loading_since_ms: Option<u64>,
 }
 
 impl Brought {
@@ -33,7 +36,7 @@ impl Brought {
         Self {
             names: [name.to_owned()].into(),
             references: [reference.to_owned()].into(),
-            sizes: BTreeMap::new(),
+            ..Self::default()
         }
     }
 }
