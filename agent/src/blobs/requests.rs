@@ -21,6 +21,9 @@ use super::{Blobs, TRUSTED, blocking};
 /// How long a transfer may bring no data. A sender that has vanished holds up the next transfer of the blob for this long.
 const STALL: Duration = Duration::from_secs(60);
 
+/// Further time for each chunk that a transfer leaves out. A client reads these before it sends the first byte.
+const SKIP: Duration = Duration::from_millis(25);
+
 /// How long a blob stays after its last use, even if a manager wants it removed. A manager that has just brought it needs
 /// a fraction of this to record the copy.
 pub(super) const RECENT: Duration = Duration::from_secs(20);
@@ -97,8 +100,10 @@ impl Blobs {
         link.output.send(&reply).await?;
         // Content that does not compress grows a little.
         let most = bytes.saturating_add((bytes >> 6) + 4096);
+        let mut limit = STALL + SKIP * u32::try_from(partial.chunks).unwrap_or(u32::MAX);
         loop {
-            let part = timeout(STALL, link.input.part()).await;
+            let part = timeout(limit, link.input.part()).await;
+            limit = STALL;
             let data = match part.map_err(|_| io::Error::other("the transfer has stalled"))?? {
                 Part::Data(data) if partial.bytes <= most => data,
                 Part::End => break,

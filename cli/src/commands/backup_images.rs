@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use prost::Message;
 use swarmlet_archive::sealed::{Header, Key, Kind, Reader, Writer};
 use swarmlet_core::model::{Digest, StoredImage};
@@ -93,7 +93,9 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
     let mut offers = Vec::new();
     for digest in blobs::missing(&channel, &folder.blobs()?).await? {
         let bytes = folder.length(digest).await;
-        let bytes = bytes.with_context(|| damaged(&digest.hex()))?;
+        let advice = "remove this file to restore without it";
+        let bytes =
+            bytes.map_err(|error| anyhow!("{}: {error}; {advice}", damaged(&digest.hex())))?;
         offers.push(Offer { digest, bytes });
     }
     let sent = blobs::send(&channel, &offers, Arc::new(folder), |_| {}).await?;

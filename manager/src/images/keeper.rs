@@ -87,14 +87,17 @@ impl ImageStore {
     pub(crate) async fn keep(self) {
         let work = async {
             let (mut listings, mut copies) = (BTreeMap::new(), BTreeMap::new());
+            // The last blob may go just before an election, and the next leader must still remove its files.
+            let mut was_in_use = false;
             loop {
                 sleep(ROUND).await;
                 let (state, leadership) = (self.raft.state(), self.raft.watch_leadership());
                 let leads = leadership.borrow().is_self;
+                was_in_use = was_in_use || images::is_in_use(&state);
                 if !leads {
                     listings.clear();
                     copies.clear();
-                } else if images::is_in_use(&state) || !listings.is_empty() {
+                } else if was_in_use {
                     self.start_listings(&state, &mut listings).await;
                     self.start_copies(&state, &mut copies).await;
                     let changes = images::tidy(&state, self.raft.now());
@@ -123,13 +126,14 @@ impl ImageStore {
                 || (chore.is_due(LISTING.0) && (chore.result != Some(false) || is_involved()));
             if is_due && running < MAX_LISTINGS {
                 let (store, id) = (self.clone(), id.clone());
-                chore.start(
-                    async move { let compared = timeout(LISTING_WAIT, store.compare(&id)).await.ok()?;
+                chore.start(async move {
+                    let compared = timeout(LISTING_WAIT, store.compare(&id)).await.ok()?;
                     if let Err(error) = &compared {
-                        tracing::debug!(node = %id, reason = error.message(), "cannot list the blobs");
+                        let reason = error.message();
+                        tracing::debug!(node = %id, reason, "cannot list the blobs");
                     }
-                    compared.ok() },
-                );
+                    compared.ok()
+                });
                 running += 1;
             }
         }
