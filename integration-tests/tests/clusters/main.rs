@@ -19,6 +19,7 @@ mod from_source;
 mod https;
 mod laptop;
 mod manual;
+mod many_deployments;
 mod network;
 mod package;
 mod six_nodes;
