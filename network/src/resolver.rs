@@ -4,7 +4,7 @@ mod host;
 mod upstream;
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
@@ -70,6 +70,12 @@ impl Resolver {
         let index = self.tables.current();
         let answer = match reply(&index, asker, &message)? {
             Reply::Here(answer) => answer,
+            // The relay would reach its host at a loopback address. After the failure, the container asks there itself.
+            Reply::Elsewhere(failure)
+                if index.name_servers_of(asker).iter().any(IpAddr::is_loopback) =>
+            {
+                failure
+            }
             Reply::Elsewhere(failure) => {
                 let own = index.name_servers_of(asker);
                 let name = message.queries.first()?.name();

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, ready};
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{Cidr, NetworkId, NodeId, TaskId, TaskNetwork};
+use swarmlet_core::model::{Cidr, DnsConfig, NetworkId, NodeId, TaskId, TaskNetwork};
 use swarmlet_proto::bridge;
 use tokio::sync::watch;
 
@@ -114,6 +114,17 @@ pub fn interface(network: &NetworkId) -> String {
 /// The address of the resolver in a network.
 pub(crate) fn resolver(subnet: &Cidr) -> Ipv4Addr {
     bridge::resolver(base(subnet))
+}
+
+/// The engine's resolver in each container.
+pub(crate) const ENGINE_RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+
+/// The name servers that a service has chosen. The engine's resolver is left out, because it asks the others.
+pub(crate) fn chosen_name_servers(dns: &DnsConfig) -> Vec<IpAddr> {
+    let servers = dns.nameservers.iter().copied();
+    servers
+        .filter(|&server| server != ENGINE_RESOLVER)
+        .collect()
 }
 
 /// The address of every host's bridge in a network.

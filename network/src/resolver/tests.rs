@@ -1,5 +1,3 @@
-use std::net::IpAddr;
-
 use super::*;
 use crate::example;
 
@@ -107,4 +105,23 @@ fn a_task_can_have_its_own_name_servers() {
     assert_eq!(index.name_servers_of(WEB), [server]);
     let other = Ipv4Addr::new(10, 208, 0, 31);
     assert!(index.name_servers_of(other).is_empty());
+}
+
+#[tokio::test]
+async fn a_task_with_a_name_server_inside_gets_only_the_names_of_its_networks() {
+    let mut table = example::table("a");
+    let servers = vec![Ipv4Addr::LOCALHOST.into()];
+    table.name_servers.insert("web1".to_owned(), servers);
+    let tables = Tables::default();
+    tables.set(Index::new(table));
+    let resolver = Resolver::new(tables);
+    for (name, code) in [
+        ("db.", ResponseCode::NoError),
+        ("example.test.", ResponseCode::ServFail),
+    ] {
+        let query = query(name, RecordType::A).to_vec().unwrap();
+        let answer = resolver.answer(WEB, &query, Transport::Udp).await;
+        let answer = Message::from_vec(&answer.unwrap()).unwrap();
+        assert_eq!(answer.metadata.response_code, code, "{name}");
+    }
 }

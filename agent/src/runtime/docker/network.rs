@@ -17,7 +17,7 @@ use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptionsBuilde
 use swarmlet_core::model::{Cidr, DnsConfig, NetworkId, NetworkSpec, Task, TaskId, TaskNetwork};
 
 use super::{Answer, CALL_DEADLINE, DockerRuntime, label, scope_labels};
-use crate::network::{bridge, interface, resolver, uplink};
+use crate::network::{ENGINE_RESOLVER, bridge, interface, resolver, uplink};
 use crate::runtime::{RuntimeError, Scope};
 
 /// Where programs look for the resolver.
@@ -256,13 +256,17 @@ pub(super) fn write_resolver(scope: &Scope, task: &Task) -> Result<(), RuntimeEr
     // A host without the file has no search domains.
     let host = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
     let container = task.spec.container();
-    let dns = container.map(|container| container.engine.dns.clone());
+    let mut dns = container.map_or_else(DnsConfig::default, |it| it.engine.dns.clone());
+    if task.spec.has_compose_defaults() && dns.nameservers.iter().any(IpAddr::is_loopback) {
+        // It knows the services too: see `engine_resolver`.
+        dns.nameservers = vec![ENGINE_RESOLVER];
+    }
     let directory = directory(scope, &task.id);
     fs::create_dir_all(&directory)
         .and_then(|()| {
             fs::write(
                 directory.join("resolv.conf"),
-                configuration(&resolver, &dns.unwrap_or_default(), &host),
+                configuration(&resolver, &dns, &host),
             )
         })
         .map_err(|error| {

@@ -6,9 +6,9 @@ use swarmlet_core::model::{Probed, Task, TaskState};
 
 use super::Entry;
 use super::follow::address;
-use crate::network::OwnTask;
 use crate::network::listening::{Listening, Place, Subject};
 use crate::network::reach::Target;
+use crate::network::{OwnTask, chosen_name_servers};
 use crate::runtime::Container;
 
 impl Entry {
@@ -37,9 +37,7 @@ impl Entry {
             listening: self.listening().to_vec(),
             serving: self.serving().is_some(),
             name_servers: task.spec.container().map_or_else(Vec::new, |container| {
-                // A loopback address means the container, but the resolver would reach the host there.
-                let servers = container.engine.dns.nameservers.iter().copied();
-                servers.filter(|server| !server.is_loopback()).collect()
+                chosen_name_servers(&container.engine.dns)
             }),
         })
     }
