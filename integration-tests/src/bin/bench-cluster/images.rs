@@ -2,7 +2,7 @@
 //! during the deployment of a large image.
 //!
 //! The fourth host is the laptop. Both ways begin with the changed file, build with the same engine, and end when the
-//! same update of three tasks has succeeded. The copies to the three hosts run at the same time.
+//! same update has started three new tasks. The copies to the three hosts run at the same time.
 
 use std::fmt::Write as _;
 
@@ -13,8 +13,9 @@ use crate::{moves::watched, system::LIMIT};
 
 const BASE_BYTES: u64 = 300_000_000;
 
-/// A service with a task on each node, which are replaced at the same time.
-const SERVICE: &str = "deploy: {mode: global, update_config: {parallelism: 0}}";
+/// A service with a task on each node, which are replaced at the same time. Its deployment ends once they are live, without
+/// the usual 5 s of observation.
+const SERVICE: &str = "deploy: {mode: global, update_config: {parallelism: 0, monitor: 100ms}}";
 
 /// Measures the rounds, and returns the report. The large image has so many megabytes.
 pub(crate) fn measure(hosts: &Hosts, large: u64, rounds: u32) -> Result<String> {
