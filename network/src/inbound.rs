@@ -259,15 +259,16 @@ impl Inbound {
         destination: SocketAddr,
         stream: &mut Stream,
     ) -> Result<(), WireError> {
+        if request.kind == Kind::Probe {
+            let probed = socket::probe(destination).await;
+            let answer = probed.map_or_else(Answer::from, |()| Answer::Connected);
+            return answer.write(stream).await;
+        }
         let source = (request.kind == Kind::Connect).then_some(request.source.address);
         let mut socket = match socket::connect(source, destination).await {
             Ok(socket) => socket,
             Err(failure) => return Answer::from(failure).write(stream).await,
         };
-        if request.kind == Kind::Probe {
-            socket::reset(socket);
-            return Answer::Connected.write(stream).await;
-        }
         Answer::Connected.write(stream).await?;
         let ended = carry(&mut socket, stream, |_, _| {}).await;
         if !matches!(ended, Ok(Ended::Closed)) {

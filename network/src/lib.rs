@@ -100,6 +100,7 @@
 //! | relay crashes | its connections are reset. New ones wait in the queue until the daemon has started another relay. |
 //! | update of a service's only task | it drains, except for idle connections (`outbound/activity.rs`). Its ports stay open, and new connections wait for the successor like clients of published ports. |
 //! | no task of a service is healthy yet | its address leads to the starting tasks. After a healthy task, it does so only for starting clients (`outbound/peers.rs`), and for all after 30 s. |
+//! | a port has opened, and the table does not list it yet | attempts get no answer instead of a refusal, and succeed when the client's kernel repeats them (`refusals/late.rs`) |
 //! | engine restarts | containers keep their addresses. With live-restore, their connections continue. |
 //! | `docker system prune` | the agent creates the network again before it starts a task |
 //! | `iptables -F` | connections through the relay continue. Those to task addresses on the same host stall until the daemon has restored a rule for each bridge, within 10 s. |

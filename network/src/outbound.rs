@@ -231,14 +231,12 @@ impl Outbound {
         });
     }
 
-    /// Connects to a task, and resets the connection.
+    /// Finds out whether a task listens on a port.
     pub(crate) async fn probe(&self, id: &str, address: SocketAddr) -> Result<(), Failure> {
         let index = self.tables.current();
         let (task, end) = find(&index, id, address, address.port())?;
         if task.node == index.table().node {
-            let server = socket::connect(None, end.address.into()).await?;
-            socket::reset(server);
-            return Ok(());
+            return socket::probe(end.address.into()).await;
         }
         // Without a task here there is no client either.
         let source = index.neighbour(task).ok_or(Failure::Local)?;

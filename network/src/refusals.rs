@@ -2,11 +2,14 @@
 //!
 //! The steering program cannot answer: the kernel finds no route for a reset from an address that no
 //! interface has. Clients would then wait for minutes, also those that only try whether a port is
-//! open. The relay therefore sees each attempt on the host's bridges, and sends the reset itself.
+//! open. The relay therefore sees each attempt on the host's bridges, and sends the reset itself,
+//! unless the port has only just opened ([`late`]).
+
+mod late;
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +18,10 @@ use socket2::Socket;
 use swarmlet_bpf::{ATTEMPT_LEN, connection_attempts};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
-use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
 
+use self::late::Doubts;
 use crate::outbound::Outbound;
 use crate::packet::{Fragment, IP_HEADER_LEN, checksum, ip_header, raw_socket};
 use crate::table::Table;
@@ -26,6 +30,12 @@ use crate::{judge, pings};
 
 /// Pause before a bridge is looked for again. The engine creates it together with the first container.
 const RETRY: Duration = Duration::from_millis(200);
+
+/// The attempts of one bridge that may wait for a task's answer. Further ones, as those of a port scan, are refused.
+const MAX_WAITING: usize = 16;
+
+/// For the answers of tasks. A refusal then still arrives before the client repeats its attempt.
+const ASK_TIMEOUT: Duration = Duration::from_millis(800);
 
 const TCP_HEADER_LEN: usize = 20;
 const TCP: u8 = 6;
@@ -83,6 +93,7 @@ impl Refusals {
 
 /// Looks for the bridge again whenever it vanishes: users can remove unused networks from the engine.
 async fn watch(bridge: String, sender: Socket, tables: Tables, outbound: Arc<Outbound>) {
+    let sender = Arc::new(sender);
     loop {
         // Only the socket of `refuse` notices the end of a bridge. Refusals matter more, so pings cannot end them.
         let pings = async {
@@ -94,7 +105,7 @@ async fn watch(bridge: String, sender: Socket, tables: Tables, outbound: Arc<Out
         };
         let ended: io::Result<()> = tokio::select! {
             biased;
-            ended = refuse(&bridge, &sender, &tables) => ended,
+            ended = refuse(&bridge, &sender, &tables, &outbound) => ended,
             never = pings => never,
         };
         if let Err(error) = ended {
@@ -104,10 +115,16 @@ async fn watch(bridge: String, sender: Socket, tables: Tables, outbound: Arc<Out
     }
 }
 
-async fn refuse(bridge: &str, sender: &Socket, tables: &Tables) -> io::Result<()> {
+async fn refuse(
+    bridge: &str,
+    sender: &Arc<Socket>,
+    tables: &Tables,
+    outbound: &Arc<Outbound>,
+) -> io::Result<()> {
     // tokio has no type for packet sockets. This one waits for any socket.
     let attempts = UdpSocket::from_std(connection_attempts(bridge)?.into())?;
     let mut packet = [0; ATTEMPT_LEN];
+    let (mut doubts, mut waiting) = (Doubts::default(), JoinSet::new());
     loop {
         let receive = || {
             let (len, _) = recv(&attempts, &mut packet[..], RecvFlags::empty())?;
@@ -120,15 +137,38 @@ async fn refuse(bridge: &str, sender: &Socket, tables: &Tables) -> io::Result<()
         let Some(attempt) = Attempt::parse(&packet[..received]) else {
             continue;
         };
-        if judge::is_refused(&tables.current(), *attempt.source.ip(), attempt.destination) {
-            // The client repeats an attempt that gets no answer.
-            let _ = sender.send_to(&attempt.reset(), &attempt.source.into());
+        let index = tables.current();
+        if !judge::is_refused(&index, *attempt.source.ip(), attempt.destination) {
+            continue;
         }
+        while waiting.try_join_next().is_some() {}
+        let tasks = doubts.tasks(&index, attempt);
+        if tasks.is_empty() || waiting.len() >= MAX_WAITING {
+            attempt.refuse(sender);
+            continue;
+        }
+        let (outbound, sender) = (Arc::clone(outbound), Arc::clone(sender));
+        waiting.spawn(async move {
+            let asked = listens(&outbound, &tasks, attempt.destination.port());
+            if !timeout(ASK_TIMEOUT, asked).await.unwrap_or(false) {
+                attempt.refuse(&sender);
+            }
+        });
     }
 }
 
+async fn listens(outbound: &Outbound, tasks: &[(String, Ipv4Addr)], port: u16) -> bool {
+    for (id, address) in tasks {
+        let answer = outbound.probe(id, SocketAddr::from((*address, port))).await;
+        if answer.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
 /// The first packet of a connection.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Attempt {
     source: SocketAddrV4,
     destination: SocketAddrV4,
@@ -146,6 +186,11 @@ impl Attempt {
             destination: SocketAddrV4::new(address(16)?, port(2)?),
             sequence: u32::from_be_bytes(*tcp.get(4..)?.first_chunk()?),
         })
+    }
+
+    fn refuse(&self, sender: &Socket) {
+        // The client repeats an attempt that gets no answer.
+        let _ = sender.send_to(&self.reset(), &self.source.into());
     }
 
     /// The packet that refuses the connection.

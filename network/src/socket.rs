@@ -66,6 +66,23 @@ pub(crate) async fn connect(
     }
 }
 
+/// Finds out whether a container of this host listens on a port. Its program gets no connection: it may accept only one.
+///
+/// # Errors
+///
+/// What the failure says about the container.
+pub(crate) async fn probe(destination: SocketAddr) -> Result<(), Failure> {
+    let connected = async {
+        let socket = TcpSocket::new_v4()?;
+        // The kernel then holds back the last packet of the handshake, and the reset takes its place.
+        SockRef::from(&socket).set_tcp_quickack(false)?;
+        socket.connect(destination).await.map(reset)
+    };
+    let connected = timeout(CONNECT_TIMEOUT, connected).await;
+    let connected = connected.map_err(|_| Failure::Unanswered)?;
+    connected.map_err(|error| failure(&error))
+}
+
 fn bound_to(source: SocketAddrV4) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
