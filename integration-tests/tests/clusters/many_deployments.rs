@@ -1,13 +1,16 @@
 //! After many deployments from source, the nodes keep only the images of the stack's history.
+//!
+//! `SWARMLET_TEST_DEPLOYMENTS=200` sets the number of deployments.
 
-use std::{fs, time::Duration};
+use std::{env, fs, time::Duration};
 
 use anyhow::{Result, ensure};
 use swarmlet_integration_tests::{Host, Laptop, measured::noted, wait_until};
 
 use crate::cluster::Cluster;
 
-const DEPLOYMENTS: usize = 200;
+/// Each takes a few seconds.
+const DEPLOYMENTS: usize = 20;
 
 /// The deployments in the history of a stack.
 const KEPT: usize = 10;
@@ -35,6 +38,7 @@ fn disk_use_stops_growing_and_a_rollback_works() {
 }
 
 fn check(cluster: &Cluster) -> Result<()> {
+    let count = env::var("SWARMLET_TEST_DEPLOYMENTS").map_or(Ok(DEPLOYMENTS), |it| it.parse())?;
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     cluster.swarmlet(&["init", "--advertise-addr", &manager.address().to_string()])?;
     cluster.join(worker, "worker")?;
@@ -43,7 +47,7 @@ fn check(cluster: &Cluster) -> Result<()> {
     laptop.write("compose.yaml", COMPOSE)?;
     laptop.write("Dockerfile", "FROM base\nCOPY version /\n")?;
     let mut early = 0;
-    for number in 1..=DEPLOYMENTS {
+    for number in 1..=count {
         let version = format!("{{ echo {number}; head -c 100000 /dev/urandom; }} >version");
         laptop.done(&format!("{version}; swarmlet stack deploy"))?;
         if number == KEPT {
@@ -57,14 +61,14 @@ fn check(cluster: &Cluster) -> Result<()> {
         Ok(Some(()))
     })?;
     let late: u64 = blobs(worker)?.iter().sum();
-    let what = format!("bytes of blobs after {KEPT} and after {DEPLOYMENTS} deployments");
+    let what = format!("bytes of blobs after {KEPT} and after {count} deployments");
     noted(&what, &format!("{early} and {late}"));
 
     // The oldest version must then come from the store.
     worker
         .docker(&["system", "prune", "--all", "--force"])?
         .success()?;
-    let oldest = (DEPLOYMENTS - KEPT + 1).to_string();
+    let oldest = (count - KEPT + 1).to_string();
     cluster.swarmlet(&["stack", "rollback", "--to", &oldest, "shop"])?;
     let found = cluster.swarmlet(&["exec", "shop_api", "/busybox", "head", "-1", "/version"])?;
     ensure!(found.trim() == oldest, "version {found} runs");
