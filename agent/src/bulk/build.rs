@@ -34,8 +34,9 @@ pub(super) async fn answer(
     };
     let mut context = None;
     if let Some(last) = job.arguments.last_mut().filter(|last| last.as_str() == "-") {
-        ".".clone_into(last);
         let unpacked = context.insert(unpack(directory, link).await?);
+        // Not `.`: BuildKit would keep the last context of this name, and compare only the sizes and times of files.
+        *last = unpacked.path().display().to_string();
         job.directory = Some(unpacked.path().to_owned());
     } else if request.has_input {
         let mut file = docker.temporary_file().map_err(io::Error::other)?;
