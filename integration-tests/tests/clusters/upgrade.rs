@@ -39,6 +39,7 @@ services:
     networks: [back]
   agent:
     image: whoami
+    environment: [WITHOUT_A_VALUE]
     deploy: {mode: global}
 networks:
   front:
