@@ -1,9 +1,8 @@
 # A server opens a port for one connection and tells its client, which connects at once.
 x-server: &server
   image: probe
-  entrypoint: [nc, -l, -p, "80", -e, sh, -c]
-  command: ["nc -l -p 81 -e echo late </dev/null >/dev/null 2>&1 & until netstat -ltn | grep -q :81; do :; done; echo open; exec sleep 3600 <&- >&- 2>&-"]
-  init: true
+  environment: {OPEN: "nc -l -p 81 -e echo late </dev/null >/dev/null 2>&1 & until netstat -ltn | grep -q :81; do :; done; echo open"}
+  command: ['nc -l -p 80 -e sh -c "$$OPEN" >/dev/null 2>&1 &']
   deploy: {placement: {constraints: [node.hostname == host2]}}
 services:
   one: {<<: *server}
