@@ -66,7 +66,7 @@ pub(crate) async fn connect(
     }
 }
 
-/// Finds out whether a container of this host listens on a port. Its program gets no connection: it may accept only one.
+/// Whether a container of this host listens on a port. Its program, which may accept only once, sees nothing.
 ///
 /// # Errors
 ///

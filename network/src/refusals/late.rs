@@ -1,8 +1,8 @@
 //! Decides whether a port that the table does not list may have opened a moment ago. Pure.
 //!
-//! The news of an open port needs a second or two to reach all hosts. A program may tell its peers sooner: the new leader
-//! of ZooKeeper opens a port, and its followers give up after half a second of refusals. So the task is asked first. If it
-//! listens, the attempt gets no answer, and the client's kernel repeats it after a second.
+//! The news of an open port needs a second or two to reach all hosts. A program may tell its peers sooner: the new
+//! leader of ZooKeeper opens a port, and its followers give up after half a second of refusals. So the task is asked
+//! first. If it listens, the attempt gets no answer, and the client's kernel repeats it after a second.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
