@@ -27,15 +27,15 @@ pub(super) fn faults(file: &str, compose: &str, swarmlet: &str, manual: &str) ->
     if expected.is_empty() {
         faults.push("nothing was observed under Compose".to_owned());
     }
+    expected.extend(comments(file, "chance").into_iter().map(declaration));
     for (key, results) in &expected {
         if results.iter().any(|result| result.starts_with("failed")) {
             faults.push(format!("{key}: fails under Compose: {results:?}"));
         }
     }
     for declared in comments(file, "differs") {
-        let (key, result) = declared.split_once(" =>").unwrap_or((declared, ""));
-        let results = vec![result.trim().to_owned()];
-        let of_compose = expected.insert(key.to_owned(), results.clone());
+        let (key, results) = declaration(declared);
+        let of_compose = expected.insert(key.clone(), results.clone());
         if of_compose.is_none_or(|of_compose| of_compose == results) {
             faults.push(format!("{key}: is declared, but is no difference"));
         }
@@ -69,6 +69,12 @@ pub(super) fn faults(file: &str, compose: &str, swarmlet: &str, manual: &str) ->
     faults
 }
 
+/// Reads `SERVICE: COMMAND => RESULT`.
+fn declaration(text: &str) -> (String, Vec<String>) {
+    let (key, result) = text.split_once(" =>").unwrap_or((text, ""));
+    (key.to_owned(), vec![result.trim().to_owned()])
+}
+
 fn comments<'a>(file: &'a str, kind: &str) -> Vec<&'a str> {
     let start = format!("# {kind}: ");
     let lines = file.lines();
@@ -92,6 +98,8 @@ fn only_declared_differences_with_a_warning_and_a_row_pass() {
         ("", ROOT, twice.as_str(), "", Some(r#"found ["0", "0"]"#)),
         ("", "", "", "", Some("nothing was observed")),
         ("", FAILED, FAILED, "", Some("fails under Compose")),
+        ("# chance: app: id => 0", FAILED, ROOT, "", None),
+        ("# chance: app: id => 0", FAILED, FAILED, "", Some("found")),
         (DECLARED, ROOT, USER, ROW, Some("no warning")),
         (DECLARED, ROOT, WARNED, "the user", Some("no row")),
         (DECLARED, USER, WARNED, ROW, Some("is no difference")),
