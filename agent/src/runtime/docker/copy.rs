@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bollard::query_parameters::{
-    ContainerArchiveInfoOptions, DownloadFromContainerOptions, UploadToContainerOptions,
+    ContainerArchiveInfoOptions, DownloadFromContainerOptions, InspectContainerOptions,
+    UploadToContainerOptions,
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use swarmlet_core::model::TaskId;
+use swarmlet_core::model::{TaskId, path_below};
 use swarmlet_proto::v1::{CopyPath, CopyUpload};
 
 use super::{Answer, CALL_DEADLINE, DockerRuntime, root_cause};
@@ -39,6 +40,38 @@ impl DockerRuntime {
         let runtime = self.clone();
         Ok(Box::new(EngineFiles { runtime, container }))
     }
+}
+
+impl EngineFiles {
+    /// The engine would write to the directory that a tmpfs covers, and report success.
+    async fn refuse_tmpfs(&self, directory: &str) -> Result<(), RuntimeError> {
+        let client = self.runtime.client(CALL_DEADLINE)?;
+        let call = client.inspect_container(&self.container, None::<InspectContainerOptions>);
+        let found = self.runtime.call(CALL_DEADLINE, call).await?.value()?;
+        let listed = found.host_config.and_then(|host| host.tmpfs);
+        let mut temporary: Vec<String> = listed.unwrap_or_default().into_keys().collect();
+        temporary.push("/dev".to_owned());
+        let mounts = found.mounts.into_iter().flatten();
+        let others: Vec<String> = mounts.filter_map(|mount| mount.destination).collect();
+        match covering(directory, &temporary, &others) {
+            None => Ok(()),
+            Some(target) => Err(RuntimeError::Refused(format!(
+                "{target} is in memory, and the engine cannot copy into it: if it is a relative path with :ro, change \
+                 your files and deploy again; otherwise write the file with `swarmlet exec -i`"
+            ))),
+        }
+    }
+}
+
+/// The tmpfs that contains a directory, unless one of the other mounts is nearer.
+fn covering<'a>(directory: &str, temporary: &'a [String], others: &[String]) -> Option<&'a String> {
+    let contains = |target: &&String| path_below(target, directory).is_some();
+    let nearest = temporary
+        .iter()
+        .filter(contains)
+        .max_by_key(|it| it.len())?;
+    let mut others = others.iter().filter(contains);
+    (!others.any(|other| other.len() > nearest.len())).then_some(nearest)
 }
 
 impl ContainerFiles for EngineFiles {
@@ -90,6 +123,7 @@ impl ContainerFiles for EngineFiles {
         archive: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'_, Result<(), RuntimeError>> {
         async move {
+            self.refuse_tmpfs(&to.directory).await?;
             let client = self.runtime.client(UPLOAD_DEADLINE)?;
             let options = UploadToContainerOptions {
                 path: to.directory,
@@ -101,5 +135,27 @@ impl ContainerFiles for EngineFiles {
             self.runtime.call(UPLOAD_DEADLINE, upload).await?.value()
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::covering;
+
+    #[test]
+    fn the_nearest_mount_decides_whether_a_directory_is_in_memory() {
+        let temporary = ["/conf".to_owned(), "/data/cache".to_owned()];
+        let others = ["/conf/volume".to_owned(), "/data".to_owned()];
+        for (directory, expected) in [
+            ("/conf", Some("/conf")),
+            ("/conf/sites/", Some("/conf")),
+            ("/conf/volume/a", None),
+            ("/config", None),
+            ("/data", None),
+            ("/data/cache", Some("/data/cache")),
+        ] {
+            let found = covering(directory, &temporary, &others);
+            assert_eq!(found.map(String::as_str), expected, "{directory}");
+        }
     }
 }
