@@ -9,6 +9,7 @@
 mod files;
 mod hidden;
 mod images;
+mod lost;
 mod notes;
 mod one_by_one;
 pub(super) mod outcome;
@@ -157,7 +158,8 @@ impl<'a> Changes<'a> {
         let services = services.collect();
         notes::print(stack, &existing, &args.plan);
         let running = existing.values().map(|service| &service.spec);
-        for warning in hidden::warnings(stack, running, |name| files.brings_config(name)) {
+        let at_risk = hidden::warnings(stack, running, |name| files.brings_config(name));
+        for warning in at_risk.into_iter().chain(lost::warnings(stack, &existing)) {
             eprintln!("warning: {warning}");
         }
         if !args.prune {

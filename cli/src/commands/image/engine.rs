@@ -157,7 +157,7 @@ pub(super) async fn build_on(
     let answer = call(BuildsClient::new(client.channel()).run(frames)).await?;
     let mut link = Link::new(output.clone(), answer);
     let _guard = link.guard();
-    meter.line(&format!("sending the context to {node}"));
+    meter.line("sending the context to the node");
     let built = tokio::select! {
         built = follow(&mut link.input, meter) => built?,
         Err(error) = upload(asked.input, &output) => return Err(error).context("cannot read its context"),

@@ -42,6 +42,11 @@ pub(crate) async fn build(
     client: &Client,
 ) -> Result<BTreeSet<String>> {
     let is_asked = |build: &Build| build.always || args.builds.build;
+    let builds = stack.services.iter().filter_map(|one| one.build.as_ref());
+    let skipped = builds.filter(|build| !is_asked(build));
+    for image in skipped.map(|build| &build.image).collect::<BTreeSet<_>>() {
+        eprintln!("image {image} is not built, because its service has `image`: --build builds it");
+    }
     if !stack
         .services
         .iter()
