@@ -42,6 +42,7 @@ mod gpus;
 mod health;
 mod homes;
 mod item;
+mod jobs;
 mod large_paths;
 mod limits;
 mod local_mounts;

@@ -38,7 +38,7 @@ pub(crate) enum Place {
 impl Place {
     fn below(self, key: &str) -> Self {
         match (self, key) {
-            (Self::Document, "services") => Self::Services,
+            (Self::Document, "services" | "jobs") => Self::Services,
             (Self::Document, "networks" | "volumes" | "secrets" | "configs") => Self::Definitions,
             (Self::Services, _) => Self::Service,
             (Self::Definitions, _) | (Self::Service, "deploy") => Self::Labelled,
@@ -54,6 +54,7 @@ impl Place {
             (Self::Build, "additional_contexts" | "args" | "labels" | "ssh" | "ulimits") => {
                 Self::Pairs
             }
+            (Self::Service, "triggers") => Self::Pairs,
             (Self::Service, "healthcheck") => Self::Healthcheck,
             (Self::Service, "logging") => Self::Logging,
             (Self::Service, "networks") => Self::Names,

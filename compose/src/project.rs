@@ -22,10 +22,10 @@ use crate::sources::{Files, ReadFile, Reader, Source, content};
 use crate::variables::{Variables, replaced};
 use crate::volume_names::{self, Deployed, Owner};
 use crate::yaml::{Node, parse};
-use crate::{addresses, mounts, notes, order, ports, service};
+use crate::{addresses, jobs, mounts, notes, order, ports, service};
 
-const KEYS: [&str; 8] = [
-    "include", "name", "version", "services", "networks", "volumes", "secrets", "configs",
+const KEYS: [&str; 9] = [
+    "include", "name", "version", "services", "jobs", "networks", "volumes", "secrets", "configs",
 ];
 
 /// An application as the cluster stores it.
@@ -294,6 +294,7 @@ fn active_services<'a>(
         .entry("services")
         .map(|services| services.entries())
         .unwrap_or_default();
+    services.extend(document.entry("jobs").iter().flat_map(Item::entries));
     if services.is_empty() && (document.is_map() || document.is_null()) {
         document.error("the file has no services: add them under services:");
     }
@@ -333,6 +334,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> Stack {
     for (service, name) in names.iter().flatten() {
         service::add_name(&mut services, &project.service_name(service), name);
     }
+    jobs::check_dependants(&services, project.log);
     order::check_cycles(&services, project);
     order::run_once(&mut services, project);
     let definitions = &project.definitions;

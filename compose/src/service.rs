@@ -11,8 +11,8 @@ use crate::project::{Project, Service};
 use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
-    blame, build, deploy, environment, extensions, files, health, mounts, networks, options, order,
-    ports, settings, unsupported,
+    blame, build, deploy, environment, extensions, files, health, jobs, mounts, networks, options,
+    order, ports, settings, unsupported,
 };
 
 /// The label of a service with its image, as in Docker.
@@ -189,6 +189,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     let (first, others): (Vec<_>, Vec<_>) = item
         .entries()
         .into_iter()
+        .filter(|field| jobs::is_service_key(item, field))
         .partition(|field| field.name == "network_mode");
     for field in first.iter().chain(&others) {
         draft.field(field);
@@ -224,6 +225,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     spec.labels
         .insert(IMAGE_LABEL.to_owned(), container.image.clone());
     spec.task.containers = vec![container];
+    jobs::read(item, &mut spec);
     extensions::read(item, &mut spec);
     settings::read(item, &mut spec);
     health::clear_if_disabled(&mut spec);

@@ -45,7 +45,8 @@ impl Variables {
                 if !text.contains(['$', INVALID]) {
                     return;
                 }
-                if key.starts_with("services.") && key.contains(".volumes[") {
+                let is_service = key.starts_with("services.") || key.starts_with("jobs.");
+                if is_service && key.contains(".volumes[") {
                     *text = mount(text, current);
                 }
                 let result = replaced(text, &[&self.values], &node.at, key, log);

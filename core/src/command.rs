@@ -313,6 +313,8 @@ pub enum Command {
         /// [`Service::spec_version`](crate::model::Service::spec_version) as the proposer saw it.
         expected: Version,
     },
+    /// Starts or ends a run of a job with triggers, or records a due time that starts none.
+    StepJob(crate::model::JobStep),
     /// Starts a rebalance: tasks of a service move to nodes that have fewer of them.
     StartRebalance {
         /// The service.

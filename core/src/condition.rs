@@ -2,7 +2,7 @@
 //!
 //! It describes this moment, from what every client can read. The first word that applies is chosen:
 //!
-//! 1. what has stopped the service as a whole: its removal, a paused update;
+//! 1. what has stopped the service as a whole: its removal, a paused update, the wait of a job for its trigger;
 //! 2. the worst trouble of a task: see `trouble`;
 //! 3. what is in progress: a wait for a dependency, an update, a start;
 //! 4. how it has ended up: completed, stopped, rolled back or running.
@@ -10,6 +10,7 @@
 mod counts;
 #[cfg(test)]
 mod tests;
+mod triggered;
 mod trouble;
 
 use std::fmt;
@@ -68,6 +69,10 @@ pub enum Word {
     RolledBack,
     /// All tasks have ended with exit code 0, and do not run again.
     Completed,
+    /// A job waits for its next due time.
+    Scheduled,
+    /// A job waits for a request.
+    Idle,
     /// It has zero replicas.
     Stopped,
     /// All tasks run.
@@ -108,6 +113,8 @@ impl fmt::Display for Word {
             Self::Starting => "starting",
             Self::RolledBack => "rolled-back",
             Self::Completed => "completed",
+            Self::Scheduled => "scheduled",
+            Self::Idle => "idle",
             Self::Stopped => "stopped",
             Self::Running => "running",
         })
@@ -134,6 +141,7 @@ pub fn of<'a>(
     };
     let counts = Counts::of(&seen);
     let (word, detail) = judge(&seen, counts);
+    let detail = triggered::detail(service, detail, now);
     ServiceCondition {
         word,
         counts,
@@ -168,6 +176,9 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
     let service = seen.service;
     if service.removing {
         return (Word::Removing, None);
+    }
+    if let Some(word) = triggered::between_runs(service) {
+        return (word, None);
     }
     let update = service.update_status.as_ref();
     let state = update.map(|update| update.state);

@@ -167,6 +167,11 @@ fn has_tasks_of(service: &Service, spec: &ServiceSpec) -> bool {
 /// forced to start again, so that number comes from the service. It is raised if the tasks have failed: a user who deploys
 /// again has probably removed the cause.
 pub fn continue_service(state: &State, service: &Service, spec: &mut ServiceSpec) {
+    if spec.is_triggered() {
+        // A higher number would ask for a run.
+        spec.task.force_update = service.spec.task.force_update;
+        return;
+    }
     // A paused update continues without a back-off anyway.
     let is_paused = service
         .update_status

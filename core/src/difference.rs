@@ -68,6 +68,7 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         ports,
         depends_on,
         // In the table of settings.
+        triggers: _,
         lb: _,
         update: _,
         rollback: _,

@@ -12,6 +12,7 @@ mod parts;
 mod ports;
 #[cfg(test)]
 mod tests;
+mod triggers;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -21,7 +22,7 @@ use crate::model::{
     Attachment, Autoscale, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec,
     FileKind, FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig,
     LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, Resources, RestartPolicy,
-    Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, UpdateConfig,
+    Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, Triggers, UpdateConfig,
 };
 
 pub use autoscale::keep_autoscaling;
@@ -101,6 +102,7 @@ pub struct ServiceSettings {
     pub autoscale: Option<Autoscale>,
     pub autoscale_cpu: Option<u32>,
     pub no_autoscale: bool,
+    pub triggers: Triggers,
     pub limits: ResourceSettings,
     pub reservations: ResourceSettings,
     pub restart: RestartPolicy,
@@ -177,6 +179,14 @@ pub enum EditError {
     /// There is no check whose timing could be changed.
     #[error("there is no check to time: name one with --check-http or --check-tcp")]
     NoCheck,
+    /// `--force` asks for a run, which the job's triggers forbid.
+    #[error(
+        "the job runs only by its schedule: remove `manual: false` from its triggers to start it on request"
+    )]
+    NoManualRun,
+    /// `--force` asks for a run without tasks.
+    #[error("the job is scaled to zero: add --replicas 1 to start a run")]
+    Suspended,
     /// The autoscaler would undo the change.
     #[error(
         "the autoscaler sets the number of tasks: run `service update` with --autoscale MIN..MAX, or with --no-autoscale"
@@ -208,6 +218,7 @@ impl ServiceEdit {
         self.edit_task(&mut spec.task)?;
         set_numbers(&mut spec.mode, set)?;
         autoscale::edit(&mut spec.autoscale, set)?;
+        triggers::edit(spec, self)?;
         spec.lb.set(&set.lb);
         set_update(&mut spec.update, &set.update);
         set_update(&mut spec.rollback, &set.rollback);
@@ -222,6 +233,7 @@ impl ServiceEdit {
             Section::Health => &mut self.set.health,
             Section::Check => &mut self.set.check_timing,
             Section::Restart => &mut self.set.restart,
+            Section::Triggers => &mut self.set.triggers,
             Section::Lb => &mut self.set.lb,
             Section::Update => &mut self.set.update,
             Section::Rollback => &mut self.set.rollback,

@@ -25,6 +25,7 @@
 //! - [`seats`] decides which nodes are managers, and [`notices`] what happens to hosts that go away.
 //! - [`evacuation`] decides where the volumes of a terminating host move.
 //! - [`autoscale`] decides how many tasks a service needs.
+//! - [`triggers`] decides when a job with a schedule runs.
 //! - [`networks`] creates the network of services that name none.
 //! - [`files`] removes old versions of secrets and configs.
 //! - [`certificates`] decides when to order and to renew the certificates of published names.
@@ -114,6 +115,7 @@ pub mod seats;
 pub mod state;
 #[cfg(test)]
 mod testing;
+pub mod triggers;
 pub mod verdict;
 pub mod volumes;
 

@@ -92,6 +92,11 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
     },
+    Feature {
+        name: "a run of a job with triggers",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Command(Command::StepJob(_))),
+    },
     ORIGINS,
     // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.
     Feature {

@@ -21,7 +21,8 @@
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
 //!
-//! Jobs, and services whose completion others wait for, converge once all their tasks have completed.
+//! Jobs, and services whose completion others wait for, converge once all their tasks have completed. A job with
+//! triggers converges at once.
 
 mod ports;
 mod tally;
@@ -127,6 +128,14 @@ impl Report {
         }
     }
 
+    /// The report on a job with triggers. Its runs are not part of a deployment.
+    fn of_stored_job(name: &str) -> Self {
+        Self {
+            verdict: Verdict::Converged,
+            ..Self::disturbed(name, String::new())
+        }
+    }
+
     /// Why the service failed; `None` if it has not.
     #[must_use]
     pub fn failure(&self) -> Option<&Failure> {
@@ -144,6 +153,9 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
         let name = state.service(id).map_or(id.as_str(), |one| &one.spec.name);
         return Report::disturbed(name, format!("service {name} was removed in the meantime"));
     };
+    if service.spec.is_triggered() {
+        return Report::of_stored_job(&service.spec.name);
+    }
     let status = service.update_status.as_ref();
     let is_earlier = |status: &UpdateStatus| Some(status.started_at) == goal.earlier_update;
     // A change of the number of tasks does not continue a paused update.

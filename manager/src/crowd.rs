@@ -30,6 +30,7 @@ pub(crate) fn crowd(count: u32) -> State {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
+        runs: Default::default(),
         removing: false,
     };
     let task = |number: u32| Task {

@@ -18,6 +18,7 @@ mod event;
 mod field;
 mod file;
 pub mod format_1;
+mod job_run;
 mod lenient;
 mod network;
 mod node;

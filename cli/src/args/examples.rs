@@ -64,6 +64,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("service create", "--name web --replicas 3 -p 80:80 nginx"),
     ("service ls", "--filter name=web"),
     ("service ps", "--no-trunc web"),
+    ("service runs", "dump"),
     ("service inspect", "--pretty web"),
     ("service scale", "web=5"),
     ("service rebalance", "web"),

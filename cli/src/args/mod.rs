@@ -69,7 +69,7 @@ pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
 pub(crate) use service::{
     CreateArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs,
-    ServicePsArgs, ServiceRmArgs,
+    ServicePsArgs, ServiceRmArgs, ServiceRunsArgs,
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
 use swarmlet_core::model::{
     Attachment, Constraint, FileReference, ModeKind, Mount, Platform, PortSpec, Preference,
@@ -25,6 +26,8 @@ pub(crate) enum ServiceCommand {
     Ls(ServiceLsArgs),
     /// List the tasks of services
     Ps(ServicePsArgs),
+    /// List the runs of a job with a schedule or a manual trigger
+    Runs(ServiceRunsArgs),
     /// Show details of services, as JSON or readable text
     Inspect(ServiceInspectArgs),
     /// Set the number of tasks of services
@@ -51,8 +54,15 @@ pub(crate) struct CreateArgs {
     /// Name of the service [default: the image's name with a random suffix]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Service mode: replicated, global, replicated-job or global-job
-    #[arg(long, default_value_t = ModeKind::Replicated, value_name = "MODE")]
+    /// Service mode: replicated, global, replicated-job or global-job; --schedule and --manual-trigger
+    /// imply replicated-job
+    #[arg(
+        long,
+        default_value_t = ModeKind::Replicated,
+        default_value_if("schedule", ArgPredicate::IsPresent, "replicated-job"),
+        default_value_if("manual-trigger", ArgPredicate::IsPresent, "replicated-job"),
+        value_name = "MODE"
+    )]
     pub(crate) mode: ModeKind,
     /// Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in
     /// 30000-32767
@@ -138,6 +148,16 @@ pub(crate) struct ServicePsArgs {
     /// Id, id prefix or name
     #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+}
+
+/// `service runs`.
+#[derive(Debug, Args)]
+pub(crate) struct ServiceRunsArgs {
+    #[command(flatten)]
+    pub(crate) printed: ListFlags,
+    /// Id, id prefix or name
+    #[arg(value_name = "SERVICE")]
+    pub(crate) service: String,
 }
 
 /// `service inspect`.

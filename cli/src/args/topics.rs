@@ -7,7 +7,7 @@ use swarmlet_core::model::settings::Topic;
 /// The topics in the order of the help. Each has its flags that are not in the table of settings, without the endings
 /// `-add` and `-rm`.
 #[rustfmt::skip]
-const TOPICS: [(Topic, &[&str]); 10] = [
+const TOPICS: [(Topic, &[&str]); 11] = [
     (Topic::Service, &[
         "name", "mode", "replicas", "autoscale", "autoscale-cpu", "no-autoscale", "max-concurrent", "label",
     ]),
@@ -22,6 +22,7 @@ const TOPICS: [(Topic, &[&str]); 10] = [
     ]),
     (Topic::Health, &["check-http", "check-tcp", "no-check", "health-cmd", "no-healthcheck"]),
     (Topic::Restarts, &[]),
+    (Topic::Schedules, &[]),
     (Topic::Updates, &["force", "rollback", "check-version"]),
     (Topic::Engine, &[
         "cap", "cap-drop", "device", "dns", "dns-option", "dns-search", "gpus", "group", "host", "security-opt",

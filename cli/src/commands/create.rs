@@ -7,10 +7,10 @@ use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{certificate, plan, registry_auth, warn};
+use super::{certificate, now, plan, registry_auth, warn};
 use crate::args::CreateArgs;
 use crate::client::{Client, call};
-use crate::output::print;
+use crate::output::{next_runs, print};
 use crate::progress::{self, Awaited};
 use crate::spec::service_spec;
 
@@ -30,14 +30,20 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
         spec: Some((&spec).into()),
         images,
     };
+    let times = next_runs(&spec, now());
     if args.flags.plan.dry_run {
+        if let Some(times) = times {
+            eprintln!("{times}");
+        }
         let change = Change::CreateService(request);
         return plan::show(vec![change], &args.flags.plan, client).await;
     }
     let answer = call(client.control().create_service(request)).await?;
     warn(&answer.warnings);
     print(&format!("{}\n", answer.id))?;
-    if !args.flags.wait.detach {
+    if let Some(times) = times {
+        eprintln!("{times}");
+    } else if !args.flags.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Tasks)?];
         let reports = progress::follow(client, &awaited, &args.flags.wait).await?;
         for report in reports.iter().flatten() {

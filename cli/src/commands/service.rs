@@ -11,7 +11,8 @@ use swarmlet_proto::v1::update_service_request::Change as Asked;
 use super::node::warn_of_ports;
 use super::tasks::{Listing, filter_tasks};
 use super::{
-    Failures, check_filters, create, label_matches, logs, now, passes, plan, rebalance, update,
+    Failures, check_filters, create, job_runs, label_matches, logs, now, passes, plan, rebalance,
+    update,
 };
 use crate::args::{
     ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
@@ -34,6 +35,7 @@ pub(crate) async fn run(command: ServiceCommand, client: &Client) -> Result<Exit
         ServiceCommand::Rebalance(args) => return rebalance::rebalance(&args, client).await,
         ServiceCommand::Ls(args) => ls(&args, client).await?,
         ServiceCommand::Ps(args) => ps(&args, client).await?,
+        ServiceCommand::Runs(args) => job_runs::runs(&args, client).await?,
         ServiceCommand::Inspect(args) => inspect(&args, client).await?,
         ServiceCommand::Rm(args) => rm(&args, client).await?,
     }

@@ -10,7 +10,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::{certificate, image_definitions, plan, registry_auth, warn};
+use super::{certificate, image_definitions, job_runs, plan, registry_auth, warn};
 use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};
 use crate::output::print;
@@ -100,7 +100,7 @@ async fn send(
     let answer = call(client.control().update_service(request)).await?;
     warn(&answer.warnings);
     print(&format!("{name}\n"))?;
-    if wait.detach {
+    if job_runs::explain_edit(&answer.id, edit, client).await || wait.detach {
         return Ok(Outcome::Done);
     }
     let awaited = Awaited {

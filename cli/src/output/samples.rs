@@ -100,6 +100,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
+        runs: Default::default(),
         removing: false,
     }
 }

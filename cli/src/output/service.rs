@@ -8,8 +8,9 @@ use swarmlet_core::model::{
     Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, Resources, Service,
     ServiceMode, Strategy, Task, TaskState, Timestamp, UnhealthyAction,
 };
+use swarmlet_core::triggers::next_run;
 
-use super::{Row, ago, engine, natural, title, update, without_digest};
+use super::{Row, ago, engine, job_run, natural, title, update, without_digest};
 
 /// One line of `service ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -30,6 +31,10 @@ pub(crate) struct ServiceRow {
     detail: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     advice: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_result: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_run: Option<Timestamp>,
 }
 
 impl ServiceRow {
@@ -108,6 +113,11 @@ fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> Ser
         state: condition.word.to_string(),
         detail: condition.detail,
         advice: condition.advice,
+        last_result: service
+            .runs
+            .last_result()
+            .map(|run| run.outcome.to_string()),
+        next_run: next_run(service, now),
     }
 }
 
@@ -299,7 +309,7 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             line(&format!(" {key}={value}"), "");
         }
     }
-    for (name, value) in mode_lines(spec.mode) {
+    for (name, value) in [mode_lines(spec.mode), job_run::trigger_lines(spec)].concat() {
         line(name, &value);
     }
     if let Some(text) = autoscaling(service, now) {

@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser};
 use swarmlet_compose::{Source, Stack, stack};
 use swarmlet_core::edit::{self, compose_key};
 use swarmlet_core::model::settings::Kind;
-use swarmlet_core::model::{Origins, ServiceSpec, Setting};
+use swarmlet_core::model::{Origins, Section, ServiceSpec, Setting};
 
 use crate::args::{Cli, Command, ServiceCommand};
 
@@ -96,7 +96,8 @@ fn every_flag_has_a_key_that_compose_knows() {
 
 #[test]
 fn every_plain_setting_is_the_same_as_a_flag_and_as_a_key() {
-    for setting in Setting::all() {
+    // Triggers need a job, and have the next test.
+    for setting in Setting::all().filter(|setting| setting.section != Section::Triggers) {
         let (flag, key) = (setting.flag(), setting.compose_key());
         let value = match (flag.as_str(), setting.row.kind) {
             ("stop-signal", _) => "SIGINT",
@@ -132,6 +133,26 @@ fn every_plain_setting_is_the_same_as_a_flag_and_as_a_key() {
         assert_eq!(edit::undone(&by_flag, &by_key), [], "{key}");
         by_flag.origins = by_key.origins.clone();
         assert_eq!(by_key, by_flag, "{key}");
+    }
+}
+
+#[test]
+fn triggers_are_the_same_as_flags_and_as_keys() {
+    let job = "deploy: {mode: replicated-job, restart_policy: {condition: none}}";
+    same(job, "x-manual-trigger: true", "--manual-trigger");
+    let job = format!("{job}, x-schedule: '0 3 * * *'");
+    for (flag, value) in [
+        ("schedule-timezone", "Asia/Tokyo"),
+        ("schedule-concurrency", "queue"),
+        ("schedule-missed-fires", "skip"),
+        ("schedule-timeout", "1h"),
+        ("manual-trigger", "false"),
+    ] {
+        same(
+            &job,
+            &format!("x-{flag}: {value}"),
+            &format!("--{flag}={value}"),
+        );
     }
 }
 

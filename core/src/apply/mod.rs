@@ -19,6 +19,7 @@ mod failure;
 mod file;
 mod format_1;
 mod image;
+mod job_run;
 mod network;
 mod node;
 mod notifier;
@@ -183,6 +184,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             message,
         } => update::end(state, change, id, *expected, *reached, message),
         Command::EndWait { id, expected } => update::end_wait(state, change, id, *expected),
+        Command::StepJob(step) => job_run::step(state, change, step),
         Command::StartRebalance {
             id,
             expected,

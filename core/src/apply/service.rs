@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, file, network};
+use super::{Change, Outcome, Rejection, file, job_run, network};
 use crate::changed::Changed;
 use crate::model::{
     Conflict, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId, ServiceMode, ServiceSpec,
@@ -40,6 +40,7 @@ pub(super) fn create(
     file::resolve(state, &mut spec)?;
     let addresses = network::addresses(state, &spec, &[])?;
     let waiting = !spec.depends_on.is_empty();
+    let runs = job_run::initial(&spec, change);
     let service = Service {
         id: id.clone(),
         version: change.index,
@@ -51,6 +52,7 @@ pub(super) fn create(
         update_status: None,
         rebalance: None,
         scaling: None,
+        runs,
         addresses: Vec::new(),
         waiting,
         removing: false,

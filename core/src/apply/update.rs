@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use super::service::{PortCheck, check_ports, fill_ports, find};
-use super::{Change, NothingBefore, Outcome, Rejection, file, network, rebalance, task};
+use super::{Change, NothingBefore, Outcome, Rejection, file, job_run, network, rebalance, task};
 use crate::changed::Changed;
 use crate::model::{
     Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, UpdateState, UpdateStatus, Version,
@@ -90,6 +90,7 @@ fn change_spec(
     // If the version stays the same, there is nothing to roll back to.
     let completed = !alike && is_deployed(state, service);
     let completed = completed.then(|| Box::new(service.spec.clone()));
+    let before = (service.spec.is_triggered() || spec.is_triggered()).then(|| service.clone());
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
@@ -105,6 +106,9 @@ fn change_spec(
     if remade {
         service.spec_version = change.index;
         rebalance::stop(state, change, id)?;
+    }
+    if let Some(before) = &before {
+        job_run::follow_change(state, change, id, before);
     }
     state.set_addresses(id, addresses);
     let mut changed = vec![Changed::Service(id.clone())];

@@ -152,6 +152,10 @@ pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<
 
 /// Whether a service of the deployment runs to completion. It may have completed only after the deployment's verdict.
 fn has_run(state: &State, target: &Deployment, spec: &ServiceSpec) -> bool {
+    if spec.is_triggered() {
+        // Restoring such a job starts no run.
+        return false;
+    }
     let may_end = spec.ports.is_empty() && spec.task.restart.condition() != RestartCondition::Any;
     let is_its_end = |task: &Task| {
         task.status.state == TaskState::Complete && spec.makes(&task.spec, &task.ports)
@@ -173,7 +177,8 @@ fn will_start(state: &State, service: &Service) -> bool {
         _ => !task.is_live() && task.is_member() && is_over(task, &service.spec.task.restart),
     };
     let mut tasks = state.tasks_of(&service.id);
-    !tasks.any(|task| !service.is_outdated(task) && is_settled(task))
+    !service.spec.is_triggered()
+        && !tasks.any(|task| !service.is_outdated(task) && is_settled(task))
 }
 
 fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {

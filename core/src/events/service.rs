@@ -46,6 +46,19 @@ fn reason(before: &Service, after: &Service) -> String {
     {
         return scaling.reason.clone();
     }
+    if let Some(run) = after.runs.history.last() {
+        let known = before
+            .runs
+            .history
+            .last()
+            .filter(|it| it.number == run.number);
+        if known.is_none_or(|known| known.outcome != run.outcome) {
+            return run.to_string();
+        }
+        if known.is_some_and(|known| known.skipped != run.skipped) {
+            return format!("a due time was skipped: run {} has not ended", run.number);
+        }
+    }
     let text = match (before.rebalance, after.rebalance) {
         (None, Some(_)) => "rebalance started",
         (Some(_), None) => "rebalance ended",

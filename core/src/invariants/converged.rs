@@ -29,7 +29,13 @@ pub fn check_converged(state: &State) -> Result<(), Violation> {
         ensure(service.rebalance.is_none(), || {
             format!("service {} is still being rebalanced", service.spec.name)
         })?;
-        tasks(state, service)?;
+        if service.spec.is_triggered() {
+            ensure(service.runs.active().is_none(), || {
+                format!("a run of job {} has not ended", service.spec.name)
+            })?;
+        } else {
+            tasks(state, service)?;
+        }
     }
     for task in state.tasks() {
         ensure(!task.is_live() || task.is_member(), || {

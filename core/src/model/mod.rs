@@ -7,6 +7,7 @@
 mod autoscale;
 mod backup_mark;
 mod backup_schedule;
+mod calendar;
 mod certificate;
 mod check;
 mod cidr;
@@ -22,6 +23,7 @@ mod file_template;
 mod id;
 mod image;
 mod invalid;
+mod job_run;
 mod lifecycle;
 mod local_path;
 mod location;
@@ -54,6 +56,7 @@ mod template;
 mod text;
 mod time;
 mod tls;
+mod trigger_rules;
 mod update;
 mod validate;
 mod volume;
@@ -62,6 +65,7 @@ mod volume_report;
 pub use autoscale::{Autoscale, Scaling};
 pub use backup_mark::{BACKUP_LABEL, BackupMethod};
 pub use backup_schedule::{BackupFailure, BackupSchedule, GoodBackup};
+pub use calendar::Calendar;
 pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };
@@ -86,6 +90,7 @@ pub use id::{
 };
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
+pub use job_run::{JobAction, JobOutcome, JobRun, JobRuns, JobStep};
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
 pub use local_path::{LocalKind, LocalPath, path_below};
 pub use location::{InvalidLocation, Location};
@@ -120,6 +125,7 @@ pub use settings::{
     HealthTiming, InvalidRatio, LbConfig, LbPolicy, RestartCondition, RestartPolicy, Strategy,
     UnhealthyAction, UpdateConfig, UpdateOrder,
 };
+pub use settings::{Concurrency, MissedFires, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
 pub use stored_image::{

@@ -27,6 +27,7 @@ impl ServiceSpec {
         {
             *replicas = autoscale.bound(*replicas);
         }
+        self.normalize_triggers();
         if self.mode.is_job() {
             // This default depends on the mode. It is stored, because a node that is cut off from the managers has
             // only the task, which does not know the mode.

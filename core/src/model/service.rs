@@ -10,11 +10,12 @@ use super::container::{ContainerSpec, TaskSpec};
 use super::dependency::Dependency;
 use super::file::FileKind;
 use super::id::{FileId, ServiceId};
+use super::job_run::JobRuns;
 use super::mode::ServiceMode;
 use super::network::ServiceAddress;
 use super::origins::Origins;
 use super::ports::PortSpec;
-use super::settings::{LbConfig, UpdateConfig};
+use super::settings::{LbConfig, Triggers, UpdateConfig};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
 use super::tls::PortTls;
@@ -50,6 +51,9 @@ pub struct Service {
     /// The autoscaler's last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scaling: Option<Scaling>,
+    /// The runs of a job with triggers.
+    #[serde(skip_serializing_if = "JobRuns::is_empty")]
+    pub runs: JobRuns,
     /// Its addresses for containers, one for each of its networks. Empty with [`EndpointMode::Dnsrr`](super::EndpointMode::Dnsrr).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<ServiceAddress>,
@@ -106,6 +110,9 @@ pub struct ServiceSpec {
     /// Present if the leader chooses the number of tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscale: Option<Autoscale>,
+    /// When a job runs.
+    #[serde(skip_serializing_if = "Triggers::is_empty")]
+    pub triggers: Triggers,
     /// What each task runs.
     #[serde(rename = "TaskTemplate")]
     pub task: Shared<TaskSpec>,
@@ -172,6 +179,10 @@ impl ServiceSpec {
             task: self.task.in_effect(&self.ports).into(),
             docker_form: String::new(),
             origins: Origins::default(),
+            triggers: match self.is_triggered() {
+                true => self.triggers.in_effect(),
+                false => self.triggers.clone(),
+            },
             lb: self.lb.in_effect(),
             update: self.update.in_effect(),
             rollback: self.rollback.in_effect(),

@@ -3,7 +3,7 @@
 use super::service::ServiceSpec;
 use super::settings::{
     CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, RestartPolicy,
-    Row, Topic, UpdateConfig, Value,
+    Row, Topic, Triggers, UpdateConfig, Value,
 };
 
 /// A place of a specification that contains a struct of the table.
@@ -18,6 +18,7 @@ pub enum Section {
     Health,
     Check,
     Restart,
+    Triggers,
     Lb,
     Update,
     Rollback,
@@ -25,12 +26,13 @@ pub enum Section {
 
 impl Section {
     /// Every section.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Container,
         Self::Engine,
         Self::Health,
         Self::Check,
         Self::Restart,
+        Self::Triggers,
         Self::Lb,
         Self::Update,
         Self::Rollback,
@@ -45,6 +47,7 @@ impl Section {
             Self::Health => HealthTiming::ROWS,
             Self::Check => CheckTiming::ROWS,
             Self::Restart => RestartPolicy::ROWS,
+            Self::Triggers => Triggers::ROWS,
             Self::Lb => LbConfig::ROWS,
             Self::Update | Self::Rollback => UpdateConfig::ROWS,
         }
@@ -59,6 +62,7 @@ impl Section {
             Self::Health => &spec.task.container()?.health.as_ref()?.timing,
             Self::Check => &spec.task.container()?.check.as_ref()?.timing,
             Self::Restart => &spec.task.restart,
+            Self::Triggers => &spec.triggers,
             Self::Lb => &spec.lb,
             Self::Update => &spec.update,
             Self::Rollback => &spec.rollback,
@@ -73,6 +77,7 @@ impl Section {
             Self::Health => &mut spec.task.containers.first_mut()?.health.as_mut()?.timing,
             Self::Check => &mut spec.task.containers.first_mut()?.check.as_mut()?.timing,
             Self::Restart => &mut spec.task.restart,
+            Self::Triggers => &mut spec.triggers,
             Self::Lb => &mut spec.lb,
             Self::Update => &mut spec.update,
             Self::Rollback => &mut spec.rollback,
@@ -85,7 +90,7 @@ impl Section {
         Some(match self {
             Self::Container | Self::Engine => "TaskTemplate/ContainerSpec",
             Self::Health => "TaskTemplate/ContainerSpec/Healthcheck",
-            Self::Check => return None,
+            Self::Check | Self::Triggers => return None,
             Self::Restart => "TaskTemplate/RestartPolicy",
             Self::Lb => "EndpointSpec",
             Self::Update => "UpdateConfig",
@@ -96,7 +101,7 @@ impl Section {
     /// The path from a service of a Compose file to its mapping, with a dot after each key.
     fn compose_prefix(self) -> &'static str {
         match self {
-            Self::Container | Self::Engine | Self::Check => "",
+            Self::Container | Self::Engine | Self::Check | Self::Triggers => "",
             Self::Health => "healthcheck.",
             Self::Restart => "deploy.restart_policy.",
             Self::Lb => "deploy.",
@@ -119,6 +124,7 @@ impl Section {
             Self::Engine => Topic::Engine,
             Self::Health | Self::Check => Topic::Health,
             Self::Restart => Topic::Restarts,
+            Self::Triggers => Topic::Schedules,
             Self::Lb => Topic::Network,
             Self::Update | Self::Rollback => Topic::Updates,
         }

@@ -27,5 +27,6 @@ pub use table::{
     GROUPS, HealthTiming, LbConfig, LbPolicy, RestartCondition, RestartPolicy, Strategy,
     UnhealthyAction, UpdateConfig, UpdateOrder,
 };
+pub use table::{Concurrency, MissedFires, Triggers};
 pub(super) use table::{DRAIN_TIMEOUT, STOP_GRACE_PERIOD};
 pub use value::{Kind, Value, Word, Words};

@@ -90,6 +90,7 @@ impl ServiceSpec {
                 None => {}
             }
         }
+        self.validate_triggers()?;
         self.task.validate()?;
         for dependency in &self.depends_on {
             if dependency.service == self.name {

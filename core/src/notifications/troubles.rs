@@ -131,11 +131,22 @@ fn update(state: &State, event: &Event) -> Option<Trouble> {
 }
 
 fn service(state: &State, service: &Service, now: Timestamp) -> Option<Trouble> {
+    // The next run may start at once, so the condition may never show the failure.
+    if let Some(run) = service
+        .runs
+        .standing_failure()
+        .filter(|_| !service.removing)
+    {
+        let name = &service.spec.name;
+        let text = format!("job {name}: {run}");
+        return Some(Trouble::new(JOB, name, run.version, text));
+    }
     let tasks = || state.tasks_of(&service.id);
     let found = condition::of(service, tasks(), state.nodes(), now);
     let (name, detail) = (&service.spec.name, found.detail.unwrap_or_default());
     let is_repeated = || tasks().any(|task| task.is_member() && task.restart.failures > 1);
     let (kind, occurrence, what) = match found.word {
+        Word::Failed if service.spec.is_triggered() => return None,
         Word::Failed => (
             JOB,
             service.spec_version.to_string(),

@@ -18,7 +18,8 @@
 //! - Replicated services number their slots (`replicated.rs`).
 //! - Global services have one slot for each eligible node (`global.rs`). Their tasks have that node as their `home`,
 //!   and the scheduler places them nowhere else.
-//! - Jobs fill a limited number of slots at a time (`job.rs`).
+//! - Jobs fill a limited number of slots at a time (`job.rs`). Those with triggers do so only during a run
+//!   (`triggered.rs`).
 //!
 //! `updater.rs` returns the slots that a rolling update may change now, and the state of the update.
 //! `fallback.rs` chooses the version of new tasks while an update stands still, and `core::removal` the order in which
@@ -37,6 +38,7 @@ mod surplus;
 pub(crate) mod task_list;
 #[cfg(test)]
 mod tests;
+mod triggered;
 pub(crate) mod updater;
 
 use std::fmt;
@@ -83,6 +85,7 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
             pass.decisions.push(command.into());
         }
         match service.spec.mode {
+            _ if service.spec.is_triggered() => triggered::reconcile(&mut pass, service),
             ServiceMode::Replicated { replicas } => {
                 replicated::reconcile(&mut pass, service, replicas);
             }

@@ -50,7 +50,8 @@ pub(super) fn limit(pass: &Pass<'_>) -> usize {
 /// beyond this number, because the scheduler counts them to avoid a node on which tasks keep failing. The back-off
 /// ensures that there are only a few.
 pub(super) fn past(pass: &mut Pass<'_>, service: &Service, slot: &Slot<'_>, kept: usize) {
-    if slot.past.is_empty() {
+    // A job with triggers keeps its tasks by run.
+    if slot.past.is_empty() || service.spec.is_triggered() {
         return;
     }
     let mut past: Vec<&Task> = slot.past.iter().copied().collect();

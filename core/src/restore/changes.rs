@@ -43,13 +43,15 @@ pub(super) fn between(before: &State, after: &State) -> Vec<String> {
 }
 
 fn service(old: Option<&Service>, new: &Service) -> Option<String> {
-    let (name, is_job) = (&new.spec.name, new.spec.mode.is_job());
+    let (name, is_triggered) = (&new.spec.name, new.spec.is_triggered());
+    let is_job = new.spec.mode.is_job() && !is_triggered;
     let (verb, effect) = match old {
         None if is_job => ("create", " (the job runs again)"),
         None => ("create", ""),
         Some(old) if new.removing && !old.removing => ("remove", ""),
         Some(old) if old.spec == new.spec => return None,
         Some(old) if old.spec_version == new.spec_version => ("update", " (no task is replaced)"),
+        Some(_) if is_triggered => ("update", ""),
         Some(_) if is_job => ("update", " (the job runs again)"),
         Some(_) => ("update", " (its tasks are replaced)"),
     };

@@ -8,10 +8,15 @@ use crate::state::State;
 /// Whether a task may be added to its slot. The slot must have no live member except those that the proposer saw
 /// and wants to replace. Two leaders that make the same decision therefore create one task, not two. If the tasks
 /// of a slot are bound to a node, all of them are bound to the same one. A slot whose job has completed accepts no
-/// further task.
+/// further task, and a job with triggers accepts only tasks of its active run.
 pub(crate) fn is_open(state: &State, service: &Service, task: &NewTask) -> bool {
     if state.is_format_1() {
         return format_1::is_open(state, service, task);
+    }
+    if service.spec.is_triggered()
+        && service.runs.active().map(|run| run.version) != Some(task.spec_version)
+    {
+        return false;
     }
     let others = || state.tasks_in(&service.id, task.slot);
     if others().any(|other| other.home != task.home || has_completed(service, other)) {

@@ -135,6 +135,7 @@ fn no_credentials_are_shown() {
         addresses: Vec::new(),
         waiting: false,
         scaling: None,
+        runs: Default::default(),
         removing: false,
     };
     let shown = services::shown(&service);

@@ -52,7 +52,7 @@ use swarmlet_core::schema::{Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{
     deployment, diagnosis, drain, files, leader, liveness, networks, next_deadline, notices,
-    operations, orchestrator, rebalance, rejoin, scheduler, schema,
+    operations, orchestrator, rebalance, rejoin, scheduler, schema, triggers,
 };
 
 use crate::raft::{ProposeError, Raft};
@@ -204,9 +204,13 @@ fn decide(
     let mut decisions: Vec<Decision> = first.into_iter().map(Into::into).collect();
     if !settled.holds(state, now) {
         let by_state = decide_by_state(state, now);
+        let deadlines = [
+            next_deadline(state, now),
+            triggers::next_deadline(state, now),
+        ];
         *settled = Settled {
             version: by_state.is_empty().then(|| state.version()),
-            deadline: next_deadline(state, now),
+            deadline: deadlines.into_iter().flatten().min(),
         };
         decisions.extend(by_state);
     }
@@ -223,6 +227,7 @@ fn decide_by_state(state: &State, now: Timestamp) -> Vec<Decision> {
     // Before the scheduler, so that the first tasks get addresses.
     decisions.extend(networks::ensure_default(state, seed).map(Into::into));
     decisions.extend(scheduler::schedule(state, now, seed));
+    decisions.extend(triggers::advance(state, now).into_iter().map(Into::into));
     decisions.extend(rebalance::advance(state));
     decisions.extend(operations::advance(state, now).into_iter().map(Into::into));
     decisions.extend(notices::clean_up(state, now));
@@ -280,6 +285,13 @@ fn log(state: &State, decision: &Decision, refused: Option<&Rejection>) {
         Command::EndRebalance { id } => {
             let name = state.service(id).map(|service| &service.spec.name);
             tracing::info!(service = %id, name, "rebalance ended");
+        }
+        Command::StepJob(step) => {
+            let name = state
+                .service(&step.service)
+                .map(|service| &service.spec.name);
+            let (due, reason) = (step.due.map(tracing::field::display), &step.message);
+            tracing::info!(service = %step.service, name, action = ?step.action, due, reason, "step of a job");
         }
         Command::EndWait { id, .. } => {
             let name = state.service(id).map(|service| &service.spec.name);

@@ -54,6 +54,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[120]),
     // tasks.private_ports. It has no feature: `apply` sets it only once schema 2 is in use.
     (2, &[5, 120]),
+    // services.runs, and `triggers` of a service's `spec` and `previous_spec`
+    (2, &[4, 340]),
+    (2, &[4, 5, 340]),
+    (2, &[4, 8, 340]),
     // backup_schedule
     (2, &[160]),
     // tasks.networks.mtu

@@ -54,6 +54,7 @@ record!(ServiceSettings {
     limits,
     reservations,
     restart,
+    triggers,
     max_replicas,
     strategy,
     log_driver,

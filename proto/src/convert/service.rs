@@ -19,7 +19,7 @@ record!(Dependency { service, condition });
 nested!(Dependency);
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
-    scaling;
+    runs, scaling;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(Rebalance { moves_left; started_at = started_at_ms });
@@ -35,6 +35,7 @@ record!(ServiceSpec {
     labels,
     mode,
     autoscale,
+    triggers,
     task,
     ports,
     lb,

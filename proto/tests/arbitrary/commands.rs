@@ -162,6 +162,7 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
             .prop_map(|new| Command::BeginOperation(Box::new(new)))
             .boxed(),
         operation::step().prop_map(Command::StepOperation).boxed(),
+        job_run::step().prop_map(Command::StepJob).boxed(),
         account()
             .prop_map(|account| Command::SetAcmeAccount(Box::new(account)))
             .boxed(),

@@ -7,6 +7,7 @@ pub(crate) mod deployment;
 mod engine;
 mod file;
 mod https;
+mod job_run;
 mod lifecycle;
 mod network;
 mod node;
@@ -149,7 +150,7 @@ fn service() -> impl Strategy<Value = Service> {
         option::of(update_status()),
         (
             option::of(rebalance()),
-            lifecycle::scaling(),
+            (lifecycle::scaling(), job_run::runs()),
             service_addresses(),
             any::<[bool; 2]>(),
         ),
@@ -164,7 +165,7 @@ fn service() -> impl Strategy<Value = Service> {
                 spec_version,
                 previous_spec,
                 update_status,
-                (rebalance, scaling, addresses, [waiting, removing]),
+                (rebalance, (scaling, runs), addresses, [waiting, removing]),
             )| Service {
                 id,
                 version,
@@ -178,6 +179,7 @@ fn service() -> impl Strategy<Value = Service> {
                 addresses,
                 waiting,
                 scaling,
+                runs,
                 removing,
             },
         )

@@ -160,7 +160,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
     (
         (text(), text(), origins()),
         labels(),
-        (service_mode(), lifecycle::autoscale()),
+        (service_mode(), lifecycle::autoscale(), group::<Triggers>()),
         task_spec(),
         (vec(port_spec(), 0..3), vec(dependency(), 0..3)),
         group::<LbConfig>(),
@@ -171,7 +171,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
             |(
                 (name, docker_form, origins),
                 labels,
-                (mode, autoscale),
+                (mode, autoscale, triggers),
                 task,
                 (ports, depends_on),
                 lb,
@@ -183,6 +183,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     labels,
                     mode,
                     task: task.into(),
+                    triggers,
                     ports,
                     lb,
                     update,

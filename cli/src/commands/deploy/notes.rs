@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_compose::Stack;
 use swarmlet_core::model::{ContainerSpec, Service};
+use swarmlet_proto::clock::now;
 
 use crate::args::DryRunFlags;
+use crate::output::next_runs;
 
 /// Prints the notes for a plan, and if a service is new or gets other mounts: users then look for the data in their own
 /// directories. `existing` are the running services by their names.
@@ -28,6 +30,13 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
     }
     for note in stack.notes.iter().filter(|_| is_due) {
         eprintln!("{note}");
+    }
+    for spec in stack.services.iter().map(|service| &service.spec) {
+        let old = existing.get(&spec.name);
+        let is_news = old.is_none_or(|old| old.spec.triggers != spec.triggers);
+        if let Some(times) = next_runs(spec, now()).filter(|_| is_news || plan.dry_run) {
+            eprintln!("{times}");
+        }
     }
     for name in earlier {
         eprintln!(

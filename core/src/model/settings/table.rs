@@ -215,6 +215,38 @@ settings! {
         }
     }
 
+    /// When a job runs, if not at its creation and after each change. The names and defaults are those of Compose's
+    /// `triggers`.
+    pub struct Triggers {
+        1 => schedule: String {
+            flag: "schedule", value_name: "CRON", schema: 2,
+            help: "Run the job at these times: MINUTE HOUR DAY MONTH WEEKDAY, such as '30 2 * * *'; an empty value \
+                   leaves a job that runs on request",
+        }
+        2 => timezone: String = ("UTC".to_owned()) {
+            flag: "schedule-timezone", value_name: "ZONE", schema: 2,
+            help: "Time zone of the schedule, such as Europe/Berlin",
+        }
+        3 => concurrency: Concurrency = (Concurrency::Forbid) {
+            flag: "schedule-concurrency", value_name: "POLICY", schema: 2,
+            help: "Action at a due time if the previous run has not ended",
+        }
+        4 => missed_fires: MissedFires = (MissedFires::One) {
+            flag: "schedule-missed-fires", value_name: "POLICY", schema: 2,
+            help: "Action for due times at which the cluster had no leader",
+        }
+        /// It includes the wait for a node, and all restarts.
+        #[serde(serialize_with = "nanoseconds")]
+        5 => timeout: Duration = (Duration::ZERO) {
+            flag: "schedule-timeout", schema: 2,
+            help: "Time after which a run is stopped, 0s for no limit",
+        }
+        6 => manual: bool {
+            flag: "manual-trigger", schema: 2,
+            help: "true: the job runs only on request; false: only by its schedule [default: both]",
+        }
+    }
+
     /// How the connections of a service are balanced.
     #[derive(Copy)]
     pub struct LbConfig {
@@ -309,6 +341,20 @@ words! {
         1 => Any "any" | "always" | "unless-stopped": "Always",
         2 => OnFailure "on-failure": "Only after a failure",
         3 => None "none" | "no": "Never",
+    }
+
+    /// What happens at a due time while a run is active.
+    pub enum Concurrency {
+        #[default]
+        1 => Forbid "forbid": "Skip the due time",
+        2 => Queue "queue": "Start one run afterwards",
+    }
+
+    /// What happens to due times that no leader has seen.
+    pub enum MissedFires {
+        #[default]
+        1 => One "one": "Catch up with one run",
+        2 => Skip "skip": "Wait for the next due time",
     }
 
     /// How the balancer chooses an endpoint for a connection.

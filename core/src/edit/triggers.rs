@@ -1,0 +1,27 @@
+//! Edits of the triggers of a job.
+
+use super::{EditError, Result, ServiceEdit};
+use crate::model::ServiceSpec;
+use crate::model::settings::Group;
+
+/// A schedule and a manual trigger replace each other. Without either, the job would run at once, which a user who
+/// removes a schedule does not ask for.
+pub(super) fn edit(spec: &mut ServiceSpec, edit: &ServiceEdit) -> Result {
+    let (given, had_triggers) = (&edit.set.triggers, spec.is_triggered());
+    let triggers = &mut spec.triggers;
+    triggers.set(given);
+    triggers.remove_empty_texts();
+    match (given.manual, triggers.schedule.is_some()) {
+        (None, true) => triggers.manual = triggers.manual.filter(|manual| !manual),
+        (None, false) if had_triggers => triggers.manual = Some(true),
+        (Some(true), true) if given.schedule.is_none() => triggers.schedule = None,
+        _ => {}
+    }
+    if edit.force && spec.forbids_manual_runs() {
+        return Err(EditError::NoManualRun);
+    }
+    if edit.force && spec.is_suspended() {
+        return Err(EditError::Suspended);
+    }
+    Ok(())
+}
