@@ -7,7 +7,7 @@ use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{certificate, now, plan, registry_auth, warn};
+use super::{certificate, job_runs, now, plan, registry_auth, warn};
 use crate::args::CreateArgs;
 use crate::client::{Client, call};
 use crate::output::{next_runs, print};
@@ -21,6 +21,9 @@ use crate::spec::service_spec;
 /// An error for the user.
 pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCode> {
     let mut spec = service_spec(args)?;
+    if spec.is_triggered() {
+        job_runs::require_triggers(client).await?;
+    }
     let container = &mut spec.task.containers[0];
     if args.flags.images.with_registry_auth {
         container.registry_auth = registry_auth::read(&container.image).await?;

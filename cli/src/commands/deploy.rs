@@ -57,6 +57,9 @@ pub(super) async fn deploy(
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<ExitCode> {
+    if stack.services.iter().any(|one| one.spec.is_triggered()) {
+        super::job_runs::require_triggers(client).await?;
+    }
     let built = super::image::stack::build(&mut stack, args, client).await?;
     let changes = Changes::find(&stack, &built, args, client).await?;
     if args.plan.dry_run {

@@ -8,6 +8,9 @@ use crate::args::ServiceRunsArgs;
 use crate::client::Client;
 use crate::output::{Style, list, next_runs, print, run_rows};
 
+/// The schema version that introduced triggers.
+const TRIGGERS_SCHEMA: u32 = 2;
+
 /// Prints the history of a job.
 ///
 /// # Errors
@@ -24,6 +27,21 @@ pub(super) async fn runs(args: &ServiceRunsArgs, client: &Client) -> Result<()> 
     print(&list(&run_rows(&service, &tasks, now()), style)?)?;
     if let Some(text) = next_runs(&service.spec, now()).filter(|_| style == Style::Table) {
         eprintln!("{text}");
+    }
+    Ok(())
+}
+
+/// Refuses triggers while a manager has version 0.1. It would drop them, and run the job at once.
+///
+/// # Errors
+/// A manager is too old, or the nodes cannot be listed.
+pub(super) async fn require_triggers(client: &Client) -> Result<()> {
+    for (node, _) in client.nodes().await? {
+        ensure!(
+            node.manager.is_none() || node.description.schema >= TRIGGERS_SCHEMA,
+            "schedules and manual triggers need a newer version of swarmlet on every node: upgrade node {}",
+            node.description.hostname
+        );
     }
     Ok(())
 }

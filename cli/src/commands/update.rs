@@ -35,6 +35,9 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         };
         return rollback(&args, client).await;
     }
+    if !edit.set.triggers.is_empty() {
+        job_runs::require_triggers(client).await?;
+    }
     let mut planned = Vec::new();
     for (service, image) in image_definitions::updates(args)? {
         let mut edit = edit.clone();

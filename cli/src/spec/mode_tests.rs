@@ -45,6 +45,17 @@ fn job(max_concurrent: u32, total_completions: u32) -> ServiceMode {
 }
 
 #[test]
+fn triggers_imply_a_job() {
+    let job = job(0, 1);
+    check(&["--schedule=0 3 * * *"], Ok(job));
+    check(&["--manual-trigger"], Ok(job));
+    check(
+        &["--schedule=0 3 * * *", "--mode=global-job"],
+        Ok(ServiceMode::GlobalJob {}),
+    );
+}
+
+#[test]
 fn modes_have_the_numbers_that_they_can_have() {
     check(&[], Ok(ServiceMode::Replicated { replicas: 1 }));
     check(&["--mode=global"], Ok(ServiceMode::Global {}));

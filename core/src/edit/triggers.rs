@@ -1,8 +1,8 @@
 //! Edits of the triggers of a job.
 
 use super::{EditError, Result, ServiceEdit};
-use crate::model::ServiceSpec;
 use crate::model::settings::Group;
+use crate::model::{RestartCondition, ServiceSpec};
 
 /// A schedule and a manual trigger replace each other. Without either, the job would run at once, which a user who
 /// removes a schedule does not ask for.
@@ -16,6 +16,11 @@ pub(super) fn edit(spec: &mut ServiceSpec, edit: &ServiceEdit) -> Result {
         (None, false) if had_triggers => triggers.manual = Some(true),
         (Some(true), true) if given.schedule.is_none() => triggers.schedule = None,
         _ => {}
+    }
+    // Such a job is stored with the condition `none`, which would leave the attempts without effect.
+    let restart = edit.set.restart;
+    if spec.is_triggered() && restart.condition.is_none() && restart.max_attempts() > 0 {
+        spec.task.restart.condition = Some(RestartCondition::OnFailure);
     }
     if edit.force && spec.forbids_manual_runs() {
         return Err(EditError::NoManualRun);

@@ -365,6 +365,11 @@ fn edits_keep_a_trigger() {
             .validate()
             .is_err()
     );
+    let (mut retry, mut retried) = (ServiceEdit::default(), scheduled.clone());
+    retry.set.restart.max_attempts = Some(2);
+    retry.apply(&mut retried).unwrap();
+    let expected = job("0 * * * *", |spec| spec.task.restart.max_attempts = Some(2));
+    assert_eq!(retried, expected);
     let force = ServiceEdit {
         force: true,
         ..ServiceEdit::default()

@@ -63,6 +63,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `aws::moto` tries the policies that it installs"),
     ),
     (
+        "docs/schedules.md",
+        DoesNotRun("waits for the night: `stacks::nightly_dump` runs its example every minute"),
+    ),
+    (
         "docs/volume-backups.md",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
     ),

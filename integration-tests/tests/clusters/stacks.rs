@@ -6,6 +6,7 @@
 mod application;
 mod broken_release;
 mod lost_host;
+mod nightly_dump;
 mod order;
 mod patterns;
 mod removal;
