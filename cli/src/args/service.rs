@@ -54,8 +54,9 @@ pub(crate) struct CreateArgs {
     /// Name of the service [default: the image's name with a random suffix]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Service mode: replicated, global, replicated-job or global-job; --schedule and --manual-trigger
-    /// imply replicated-job
+    /// Service mode: replicated, global, replicated-job or global-job
+    ///
+    /// With --schedule or --manual-trigger, the default is replicated-job
     #[arg(
         long,
         default_value_t = ModeKind::Replicated,
