@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use crate::model::{
     Check, ContainerSpec, DnsConfig, EngineOptions, FileSpec, HealthCheck, LogDriver, NodeSpec,
-    Placement, ResourceRequirements, Resources, ServiceSpec, Setting, TaskSpec, printable,
+    Placement, ResourceRequirements, Resources, ServiceSpec, Setting, Sidecar, TaskSpec, printable,
 };
 
 use found::Found;
@@ -78,6 +78,7 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let mut found = Found::default();
     found.value("name", name, &new.name, text);
     tasks(&mut found, task, &new.task);
+    sidecars(&mut found, old, new);
     let [old_mode, new_mode] = [*mode, new.mode].map(values::mode);
     for ((field, old), (_, new)) in old_mode.iter().zip(&new_mode) {
         found.value(field, old, new, Clone::clone);
@@ -160,8 +161,7 @@ fn tasks(found: &mut Found, old: &TaskSpec, new: &TaskSpec) {
         log_driver,
         networks,
     } = old;
-    found.value("containers", &containers.len(), &new.containers.len(), text);
-    for (old, new) in containers.iter().zip(&new.containers) {
+    if let Some((old, new)) = containers.first().zip(new.container()) {
         container(found, old, new);
     }
     amounts(found, "limit", limits, &new.resources.limits);
@@ -178,6 +178,55 @@ fn tasks(found: &mut Found, old: &TaskSpec, new: &TaskSpec) {
     found.value("defaults", defaults, &new.defaults, |&schema| {
         Some(format!("version 0.{}", schema.max(1)))
     });
+}
+
+/// Compares the sidecars that have the same name, each as if it were a service.
+fn sidecars(found: &mut Found, old: &ServiceSpec, new: &ServiceSpec) {
+    let [old_names, new_names] = [old, new].map(|spec| {
+        let names = spec.task.sidecars().map(|one| one.name.as_str());
+        names.collect::<Vec<_>>()
+    });
+    found.texts("sidecar", &old_names, &new_names);
+    for before in &old.task.containers {
+        let Some(Sidecar {
+            name,
+            // These two are part of the service that stands for the sidecar.
+            resources: _,
+            log_driver: _,
+            after,
+            may_complete,
+        }) = &before.sidecar
+        else {
+            continue;
+        };
+        let mut later = new.task.containers.iter();
+        let later = later.find_map(|one| {
+            let sidecar = one.sidecar.as_ref().filter(|it| it.name == *name)?;
+            Some((one, sidecar))
+        });
+        let Some((later, sidecar)) = later else {
+            continue;
+        };
+        let field = |field: &str| format!("sidecar {name} {field}");
+        // Both get the old task around them, so that a change of the task is listed only once.
+        if let Some((one, other)) = old.of_sidecar(before).zip(old.of_sidecar(later)) {
+            for change in between(&one, &other) {
+                found.push(&field(&change.field), change.old, change.new);
+            }
+        }
+        found.list(
+            &field("depends-on"),
+            after,
+            &sidecar.after,
+            values::dependency,
+        );
+        found.value(
+            &field("may complete"),
+            may_complete,
+            &sidecar.may_complete,
+            text,
+        );
+    }
 }
 
 fn container(found: &mut Found, old: &ContainerSpec, new: &ContainerSpec) {
@@ -198,6 +247,8 @@ fn container(found: &mut Found, old: &ContainerSpec, new: &ContainerSpec) {
         engine,
         platforms,
         registry_auth,
+        // Only later containers have it: see `sidecars`.
+        sidecar: _,
         // The image has its digest.
         stored_image: _,
     } = old;

@@ -286,7 +286,8 @@ impl ServiceEdit {
             }
         }
         task.networks.extend(added);
-        for container in &mut task.containers {
+        // Only a Compose file changes sidecars.
+        if let Some(container) = task.containers.first_mut() {
             self.edit_container(container)?;
         }
         Ok(())

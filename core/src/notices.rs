@@ -104,7 +104,7 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
 
 fn last_call(state: &State, task: &Task) -> Option<Timestamp> {
     let notice = state.node(task.node.as_ref()?)?.lifecycle.notice.as_ref()?;
-    let needed = task.spec.container()?.settings.stop_grace_period() + MARGIN;
+    let needed = task.spec.stop_grace_period() + MARGIN;
     Some(notice.deadline?.before(needed))
 }
 

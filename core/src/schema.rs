@@ -136,6 +136,12 @@ pub const FEATURES: &[Feature] = &[
             )
         },
     },
+    // This entry also stands for the statuses of sidecars, which only tasks of such a service have.
+    Feature {
+        name: "a task of several containers",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if spec.task.has_sidecars()),
+    },
     LOCAL_PATHS,
     RESTORES,
     Feature {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use prost::Message;
 use swarmlet_core::diagnosis::{MAX_FAILING, Observation};
 use swarmlet_core::model::{
-    ContainerStatus, NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp,
+    ContainerStatus, NodeDescription, NodeId, PortProblem, Sidecar, TaskId, TaskStatus, Timestamp,
     VolumeList, cut,
 };
 use swarmlet_core::state::State;
@@ -153,6 +153,12 @@ pub(crate) fn statuses(
             let paths = &mut container.image_volumes;
             paths.retain(|path| path.len() <= TaskStatus::MAX_TEXT_BYTES);
             paths.truncate(ContainerStatus::MAX_IMAGE_VOLUMES);
+            container.sidecars.truncate(Sidecar::MAX_PER_TASK);
+            for sidecar in &mut container.sidecars {
+                for text in [&mut sidecar.name, &mut sidecar.id] {
+                    *text = cut(mem::take(text), TaskStatus::MAX_TEXT_BYTES);
+                }
+            }
         }
         status.ports.truncate(MAX_PORTS);
         statuses.insert(task, status);

@@ -114,7 +114,7 @@ pub(super) fn parts(spec: &ServiceSpec) -> BTreeMap<String, Part> {
             parts.insert(setting.flag(), Part { key, value });
         }
     }
-    for container in &spec.task.containers {
+    if let Some(container) = spec.task.container() {
         for (flag, key, values) in OTHERS {
             for (entry, value) in values(spec, container) {
                 let name = format!("{flag} {entry}").trim_end().to_owned();

@@ -9,11 +9,13 @@ use crate::state::State;
 /// The logs that a user asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// Every task of a service, including ended tasks that are kept as history.
+    /// The main container of every task of a service, including ended tasks that are kept as history.
     Service(ServiceId),
+    /// The sidecar with this name in the same tasks.
+    Sidecar(ServiceId, String),
     /// Every task of these services. Services that are created later are included.
     Labelled(Labelled),
-    /// One task.
+    /// All containers of one task.
     Task(TaskId),
 }
 
@@ -24,14 +26,19 @@ pub struct Labelled {
     pub key: String,
     /// Value of the label.
     pub value: String,
-    /// Only services with these names; empty for all.
+    /// Only services and sidecars with these names; empty for all.
     pub names: BTreeSet<String>,
 }
 
 impl Labelled {
     fn includes(&self, service: &Service) -> bool {
-        service.spec.labels.get(&self.key) == Some(&self.value)
-            && (self.names.is_empty() || self.names.contains(&service.spec.name))
+        let spec = &service.spec;
+        spec.labels.get(&self.key) == Some(&self.value)
+            && (self.wants(&spec.name) || spec.task.sidecars().any(|one| self.wants(&one.name)))
+    }
+
+    fn wants(&self, name: &str) -> bool {
+        self.names.is_empty() || self.names.contains(name)
     }
 }
 
@@ -41,7 +48,9 @@ impl Target {
     pub fn replicas(&self, state: &State) -> u32 {
         let replicas = |service: &Service| service.spec.mode.replicas();
         match self {
-            Self::Service(id) => state.service(id).and_then(replicas).unwrap_or(0),
+            Self::Service(id) | Self::Sidecar(id, _) => {
+                state.service(id).and_then(replicas).unwrap_or(0)
+            }
             Self::Labelled(labelled) => {
                 let services = state.services().filter(|one| labelled.includes(one));
                 services.filter_map(replicas).max().unwrap_or(0)
@@ -56,12 +65,22 @@ impl Target {
 pub struct Readable {
     /// The task.
     pub task: TaskId,
+    /// For the log of a sidecar, its name and the identifier of its [part](Task::parts).
+    pub sidecar: Option<(String, TaskId)>,
     /// The node of its container.
     pub node: NodeId,
     /// The container's identifier.
     pub container: String,
     /// Process id of the container, zero if it does not run. A restarted container has another process id.
     pub pid: u32,
+}
+
+impl Readable {
+    /// The identifier under which the node knows the container.
+    #[must_use]
+    pub fn part(&self) -> &TaskId {
+        self.sidecar.as_ref().map_or(&self.task, |(_, id)| id)
+    }
 }
 
 /// Why a part of the logs is missing.
@@ -117,7 +136,13 @@ pub fn plan(state: &State, target: &Target) -> Plan {
         Target::Service(id) => {
             plan.over = state.service(id).is_none();
             for task in state.tasks_of(id) {
-                add(&mut plan, state, task);
+                add(&mut plan, state, task, |name| name == task.service_name);
+            }
+        }
+        Target::Sidecar(id, sidecar) => {
+            plan.over = state.service(id).is_none();
+            for task in state.tasks_of(id) {
+                add(&mut plan, state, task, |name| name == sidecar.as_str());
             }
         }
         Target::Labelled(labelled) => {
@@ -125,14 +150,14 @@ pub fn plan(state: &State, target: &Target) -> Plan {
             for service in state.services().filter(|one| labelled.includes(one)) {
                 plan.over = false;
                 for task in state.tasks_of(&service.id) {
-                    add(&mut plan, state, task);
+                    add(&mut plan, state, task, |name| labelled.wants(name));
                 }
             }
         }
         Target::Task(id) => match state.task(id) {
             Some(task) => {
                 plan.over = task.status.state.is_terminal();
-                add(&mut plan, state, task);
+                add(&mut plan, state, task, |_| true);
             }
             None => plan.over = true,
         },
@@ -140,7 +165,8 @@ pub fn plan(state: &State, target: &Target) -> Plan {
     plan
 }
 
-fn add(plan: &mut Plan, state: &State, task: &Task) {
+/// Adds the containers of a task whose names are wanted. The main one has the name of the service.
+fn add(plan: &mut Plan, state: &State, task: &Task, is_wanted: impl Fn(&str) -> bool) {
     let Some(node) = &task.node else {
         // A task that will never be placed has no log either.
         if task.is_live() {
@@ -157,12 +183,23 @@ fn add(plan: &mut Plan, state: &State, task: &Task) {
     };
     match state.node(node) {
         Some(found) if found.status.state == NodeState::Ready => {
-            plan.readable.push(Readable {
-                task: task.id.clone(),
-                node: node.clone(),
-                container: container.id.clone(),
-                pid: container.pid,
-            });
+            let mut push = |sidecar, container: &str, pid| {
+                plan.readable.push(Readable {
+                    task: task.id.clone(),
+                    sidecar,
+                    node: node.clone(),
+                    container: container.to_owned(),
+                    pid,
+                });
+            };
+            if is_wanted(&task.service_name) {
+                push(None, &container.id, container.pid);
+            }
+            for (part, status) in task.started_sidecars() {
+                if is_wanted(&status.name) {
+                    push(Some((status.name.clone(), part)), &status.id, status.pid);
+                }
+            }
         }
         Some(found) => {
             plan.missing.insert(Missing::Node {

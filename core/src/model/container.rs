@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::check::Check;
+use super::dependency::Dependency;
 use super::engine::EngineOptions;
 use super::file::{self, FileReference};
 use super::image::ImageReference;
@@ -24,9 +25,9 @@ use super::settings::{ContainerSettings, HealthTiming, RestartPolicy};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskSpec {
-    /// The containers of one task. Validation currently requires exactly one.
+    /// The main container, followed by its [sidecars](Sidecar).
     pub containers: Vec<ContainerSpec>,
-    /// Resource limits and reservations.
+    /// Resource limits and reservations of the main container.
     pub resources: ResourceRequirements,
     /// When an ended task is replaced.
     #[serde(skip_serializing_if = "RestartPolicy::is_empty")]
@@ -56,7 +57,7 @@ impl TaskSpec {
         self.defaults >= Self::COMPOSE_DEFAULTS
     }
 
-    /// The container; `None` only if the specification was never validated.
+    /// The main container; `None` only if the specification was never validated.
     #[must_use]
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.containers.first()
@@ -126,6 +127,9 @@ pub struct ContainerSpec {
     pub health: Option<HealthCheck>,
     /// A check that the node's agent runs from outside the container, in addition to `health`.
     pub check: Option<Check>,
+    /// Present for each container of a task but the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sidecar: Option<Sidecar>,
     /// Settings with a single value.
     #[serde(flatten)]
     pub settings: ContainerSettings,
@@ -159,6 +163,28 @@ impl ContainerSpec {
         };
         registry(&self.image) == registry(&other.image)
     }
+}
+
+/// What a container needs to run next to the main container of a task, in its network.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Sidecar {
+    /// Its name for logs and commands, in the form of a service's name.
+    pub name: String,
+    /// Its limits, and what it adds to the reservations of the task.
+    pub resources: ResourceRequirements,
+    /// Where its output is stored; `None` means the engine's default.
+    pub log_driver: Option<LogDriver>,
+    /// The earlier containers of the task that it waits for. The main one has the name of the service.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<Dependency>,
+    /// Whether the task continues after this container has ended with exit code 0.
+    pub may_complete: bool,
+}
+
+impl Sidecar {
+    /// The maximum number in one task. Each step of a task asks the engine about all of its containers.
+    pub const MAX_PER_TASK: usize = 15;
 }
 
 /// Registry credentials in the form of Docker's `X-Registry-Auth` header (base64 of a JSON object). They are never

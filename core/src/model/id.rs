@@ -10,6 +10,8 @@ use serde::{Serialize, Serializer};
 /// Length of an identifier in characters. 25 base-36 digits hold 128 random bits.
 const LENGTH: usize = 25;
 
+const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+
 /// The error for an invalid identifier: it must have 25 characters of `0-9a-z`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid id {0:?}: expected 25 characters of 0-9a-z")]
@@ -105,8 +107,20 @@ id! {
     TaskId
 }
 
+impl TaskId {
+    /// The identifier under which a runtime knows the container at a position of this task. It is the task's for the
+    /// main container. The others differ in one digit after the [short](Self::short) form, so tables show the task.
+    #[must_use]
+    pub fn of_part(&self, position: usize) -> Self {
+        let mut text = self.0;
+        let digit = &mut text[self.short().len()];
+        let value = DIGITS.iter().position(|known| *known == *digit);
+        *digit = DIGITS[(value.unwrap_or_default() + position) % DIGITS.len()];
+        Self(text)
+    }
+}
+
 fn base36(mut bits: u128) -> [u8; LENGTH] {
-    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let mut text = [b'0'; LENGTH];
     for place in text.iter_mut().rev() {
         // The remainder of a division by 36 always fits.

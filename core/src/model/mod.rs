@@ -49,6 +49,7 @@ mod service;
 mod setting_places;
 pub mod settings;
 mod shared;
+mod sidecar;
 mod signal;
 mod stored_image;
 mod task;
@@ -72,7 +73,7 @@ pub use certificate::{
 pub use check::{Check, InvalidProbe, Probe};
 pub use cidr::{Cidr, InvalidCidr};
 pub use cluster::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
-pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, TaskSpec};
+pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
 pub use dependency::{Condition, Dependency};
 pub use deployment::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentState, Failure, NewDeployment,
@@ -131,7 +132,9 @@ pub use signal::signal_number;
 pub use stored_image::{
     Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, StoredImage,
 };
-pub use task::{ContainerStatus, Draining, RestartHistory, Task, TaskPort, TaskState, TaskStatus};
+pub use task::{
+    ContainerStatus, Draining, RestartHistory, SidecarStatus, Task, TaskPort, TaskState, TaskStatus,
+};
 pub use template::{InvalidTemplate, Part, Placeholder, template};
 pub use text::{cut, printable, printable_lines};
 pub use time::{Timestamp, Version};

@@ -338,6 +338,9 @@ pub struct ContainerStatus {
     /// clock. The container may have continued.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_kill: Option<Timestamp>,
+    /// The other containers of its task that have started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<SidecarStatus>,
 }
 
 impl ContainerStatus {
@@ -352,6 +355,22 @@ impl ContainerStatus {
 
     /// The reason of an exit that such a kill has caused.
     pub const OUT_OF_MEMORY: &str = "out of memory";
+}
+
+/// The container of a [sidecar](super::Sidecar).
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SidecarStatus {
+    /// The name of the sidecar.
+    pub name: String,
+    /// The runtime's identifier for the container.
+    #[serde(rename = "ContainerID")]
+    pub id: String,
+    /// Process id on the node; zero after the process has ended.
+    #[serde(rename = "PID")]
+    pub pid: u32,
+    /// Exit code; `None` until the process has ended.
+    pub exit_code: Option<i32>,
 }
 
 /// A port of a running task, with the address at which other nodes reach it.

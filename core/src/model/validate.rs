@@ -92,6 +92,7 @@ impl ServiceSpec {
         }
         self.validate_triggers()?;
         self.task.validate()?;
+        self.validate_sidecars()?;
         for dependency in &self.depends_on {
             if dependency.service == self.name {
                 return invalid(format!("service {} cannot depend on itself", self.name));
@@ -124,16 +125,13 @@ impl ServiceSpec {
 }
 
 impl TaskSpec {
-    /// Checks the template of a task.
+    /// Checks the template of a task, without its sidecars.
     ///
     /// # Errors
     /// As [`ServiceSpec::validate`].
     pub fn validate(&self) -> Result<(), InvalidSpec> {
-        let [container] = self.containers.as_slice() else {
-            return invalid(format!(
-                "a task has exactly one container, not {}",
-                self.containers.len()
-            ));
+        let Some(container) = self.container() else {
+            return invalid("a task needs a container".to_owned());
         };
         container.validate()?;
         let (limits, reservations) = (&self.resources.limits, &self.resources.reservations);

@@ -147,7 +147,7 @@ fn ports_must_be_servable() {
 fn what_a_task_runs_is_checked() {
     check(
         |spec| spec.task.containers.clear(),
-        Err("a task has exactly one container, not 0"),
+        Err("a task needs a container"),
     );
     check(
         |spec| spec.task.containers[0].image = "who ami".to_owned(),

@@ -96,7 +96,7 @@ pub(crate) fn fits(
 
 fn has_room(node: &Node, load: &Load, task: &Task) -> bool {
     let capacity = &node.description.resources;
-    let wanted = &task.spec.resources.reservations;
+    let wanted = task.spec.reservations();
     // A task that reserves nothing also fits an overbooked node (the node's capacity may have shrunk since).
     let fits = |wanted: u64, reserved: u128, capacity: u64| {
         wanted == 0 || reserved + u128::from(wanted) <= u128::from(capacity)

@@ -146,6 +146,7 @@ impl ContainerSpec {
             local,
             health,
             check: _,
+            sidecar,
             settings,
             engine,
             platforms,
@@ -156,6 +157,7 @@ impl ContainerSpec {
             && (labels, mounts, health) == (&other.labels, &other.mounts, &other.health)
             && (secrets, configs, local) == (&other.secrets, &other.configs, &other.local)
             && *stored_image == other.stored_image
+            && *sidecar == other.sidecar
             && (platforms, registry_auth) == (&other.platforms, &other.registry_auth)
             && settings.in_effect() == other.settings.in_effect()
             && (*engine == other.engine || engine.in_effect() == other.engine.in_effect())

@@ -189,6 +189,7 @@ fn runs(runtime: RuntimeKind, spec: &TaskSpec) -> Result<(), Refusal> {
     match runtime {
         RuntimeKind::Docker if path => Err(Refusal::NoProcesses),
         RuntimeKind::Process if !path && image != "whoami" => Err(Refusal::NoEngine),
+        RuntimeKind::Process if spec.has_sidecars() => Err(Refusal::NoEngine),
         RuntimeKind::Docker | RuntimeKind::Process => Ok(()),
     }
 }

@@ -29,7 +29,7 @@ impl Load {
         if !task.is_live() {
             return;
         }
-        let wanted = &task.spec.resources.reservations;
+        let wanted = task.spec.reservations();
         self.nano_cpus += u128::from(wanted.nano_cpus);
         self.memory_bytes += u128::from(wanted.memory_bytes);
         for (kind, &amount) in wanted.generic.iter().filter(|(_, amount)| **amount != 0) {
@@ -47,7 +47,7 @@ impl Load {
         if !task.is_live() {
             return;
         }
-        let wanted = &task.spec.resources.reservations;
+        let wanted = task.spec.reservations();
         self.nano_cpus -= u128::from(wanted.nano_cpus);
         self.memory_bytes -= u128::from(wanted.memory_bytes);
         for (kind, &amount) in wanted.generic.iter().filter(|(_, amount)| **amount != 0) {

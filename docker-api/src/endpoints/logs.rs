@@ -133,10 +133,12 @@ impl Frames {
                     .collect();
             }
             (Some(Kind::Source(source)), Some(details)) => {
+                // Docker's command line looks the task up.
+                let main = Some(&source.main_task_id).filter(|id| !id.is_empty());
                 let ids = [
                     ("node", &source.node_id),
                     ("service", &source.service_id),
-                    ("task", &source.task_id),
+                    ("task", main.unwrap_or(&source.task_id)),
                 ];
                 details.insert(
                     source.task_id.clone(),

@@ -166,7 +166,8 @@ fn with_credentials(mut spec: ServiceSpec, call: &Call) -> v1::ServiceSpec {
     ];
     let is_empty = header.is_empty()
         || json.is_some_and(|json| secrets.iter().all(|name| is_zero(&json[name])));
-    for container in &mut spec.task.containers {
+    // Sidecars keep theirs: their images may be in other registries.
+    if let Some(container) = spec.task.containers.first_mut() {
         container.registry_auth = (!is_empty).then(|| RegistryAuth(header.to_owned()));
     }
     (&spec).into()

@@ -46,7 +46,7 @@ pub(super) fn apply(
         }
         stored.ports = ports;
     }
-    if let ([stored], [old], [new]) = (
+    if let ([stored, ..], [old, ..], [new, ..]) = (
         &mut stored.task.containers[..],
         &old.task.containers[..],
         &new.task.containers[..],

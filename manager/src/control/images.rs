@@ -110,10 +110,13 @@ impl Images {
         let mut images = Self::default();
         let given = query.auth.map(|auth| RegistryAuth(auth.header));
         for container in &spec.task.containers {
-            if container.stored_image.is_some() {
+            let image = &container.image;
+            // Without an answer the query is about the main container, and its credentials may be for another registry.
+            let is_meant = container.sidecar.is_none()
+                || query.answers.iter().any(|answer| answer.name == *image);
+            if container.stored_image.is_some() || !is_meant {
                 continue;
             }
-            let image = &container.image;
             let auth = given.as_ref().or(container.registry_auth.as_ref());
             // A client without credentials may have been refused although the service has some.
             let counts = |answer: &&v1::ImageAnswer| {

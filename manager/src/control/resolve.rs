@@ -15,9 +15,21 @@ pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Service, S
     );
     match found {
         Found::One(service) => Ok(service),
-        Found::None => Err(Status::not_found(format!("no such service: {text}"))),
+        Found::None => Err(Status::not_found(match with_sidecar(state, text) {
+            Some(main) => format!(
+                "no such service: {text} is a sidecar in the tasks of {}: name that service",
+                main.spec.name
+            ),
+            None => format!("no such service: {text}"),
+        })),
         Found::Many(count) => Err(ambiguous("service", text, count)),
     }
+}
+
+/// Finds the service that has a sidecar with this name.
+pub(crate) fn with_sidecar<'a>(state: &'a State, name: &str) -> Option<&'a Service> {
+    let mut services = state.services().filter(|service| !service.removing);
+    services.find(|service| service.spec.task.sidecars().any(|one| one.name == name))
 }
 
 pub(crate) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Node, Status> {

@@ -188,7 +188,8 @@ impl Exec for ExecService {
                 ));
             }
         };
-        *name = chosen.task.id.to_string();
+        let (container, task_name) = target::container(chosen.task, name);
+        *name = container.to_string();
         let hostname = chosen.node.description.hostname.clone();
         let agent = self.connect(&chosen.node.id, &hostname).await?;
         let (output, receiver) = mpsc::channel(WAITING);
@@ -198,7 +199,7 @@ impl Exec for ExecService {
             agent,
             hostname,
         };
-        let (place_of, stop) = (place_of(&chosen), self.stop.clone());
+        let (place_of, stop) = (place_of(&chosen, task_name), self.stop.clone());
         tokio::spawn(async move {
             let _place = place;
             tokio::select! {
@@ -254,9 +255,9 @@ async fn first<T>(messages: &mut Streaming<T>) -> Result<Option<T>, Status> {
     })?
 }
 
-fn place_of(chosen: &Chosen<'_>) -> v1::ExecPlace {
+fn place_of(chosen: &Chosen<'_>, task_name: String) -> v1::ExecPlace {
     v1::ExecPlace {
-        task_name: chosen.task.name(),
+        task_name,
         hostname: chosen.node.description.hostname.clone(),
         candidates: u32::try_from(chosen.candidates).unwrap_or(u32::MAX),
     }

@@ -1,7 +1,7 @@
 //! Finds the task that a user names for a command.
 
 use swarmlet_core::exec::{self, Chosen};
-use swarmlet_core::model::{NodeId, Task};
+use swarmlet_core::model::{NodeId, Task, TaskId};
 use swarmlet_core::state::State;
 use tonic::{Code, Status};
 
@@ -10,7 +10,7 @@ use crate::control::resolve;
 /// Agents that support this schema can copy files.
 const COPY_SCHEMA: u32 = 2;
 
-/// Chooses the task for a command. `text` names a service, a task, or a slot (`service.slot`), in this order.
+/// Chooses the task for a command. `text` names a service, a task, a slot (`service.slot`) or a sidecar, in this order.
 pub(super) fn choose<'a>(
     state: &'a State,
     text: &str,
@@ -52,10 +52,33 @@ fn named<'a>(state: &'a State, text: &str) -> Result<Vec<&'a Task>, Status> {
     }
     // A slot also has the tasks of its history.
     let in_slot: Vec<&Task> = state.tasks().filter(|task| task.name() == text).collect();
-    if in_slot.is_empty() {
-        return Err(Status::not_found(format!(
-            "no such task or service: {text}"
-        )));
+    if !in_slot.is_empty() {
+        return Ok(in_slot);
     }
-    Ok(in_slot)
+    let has_sidecar = |task: &&Task| sidecar(task, text).is_some();
+    let with_sidecar: Vec<&Task> = state.tasks().filter(has_sidecar).collect();
+    if !with_sidecar.is_empty() {
+        return Ok(with_sidecar);
+    }
+    let name = text.split_once('.').map_or(text, |(name, _)| name);
+    Err(match resolve::with_sidecar(state, name) {
+        Some(main) => Status::failed_precondition(format!(
+            "no container of {text} has started: see `swarmlet service ps {}`",
+            main.spec.name
+        )),
+        None => Status::not_found(format!("no such task or service: {text}")),
+    })
+}
+
+/// The container that `text` names in the chosen task: the identifier under which its node knows it, and its name.
+pub(super) fn container(task: &Task, text: &str) -> (TaskId, String) {
+    sidecar(task, text).unwrap_or_else(|| (task.id.clone(), task.name()))
+}
+
+/// Finds a sidecar that has started, as `sidecar` or `sidecar.slot`.
+fn sidecar(task: &Task, text: &str) -> Option<(TaskId, String)> {
+    task.started_sidecars().find_map(|(id, status)| {
+        let name = task.name_of(&status.name);
+        (text == status.name || text == name).then_some((id, name))
+    })
 }

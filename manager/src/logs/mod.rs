@@ -178,11 +178,15 @@ impl Logs for LogsService {
 fn target(state: &State, request: &v1::ReadLogsRequest) -> Result<Target, Status> {
     let text = request.target.as_str();
     let task = || resolve::task(state, text).map(|task| Target::Task(task.id.clone()));
+    let sidecar = || match resolve::with_sidecar(state, text) {
+        Some(service) => Ok(Target::Sidecar(service.id.clone(), text.to_owned())),
+        None => task(),
+    };
     match request.kind() {
         v1::LogTarget::Task => task(),
         v1::LogTarget::ServiceOrTask => match resolve::service(state, text) {
             Ok(service) => Ok(Target::Service(service.id.clone())),
-            Err(status) if status.code() == tonic::Code::NotFound => task().map_err(|status| {
+            Err(status) if status.code() == tonic::Code::NotFound => sidecar().map_err(|status| {
                 if status.code() == tonic::Code::NotFound {
                     Status::not_found(format!("no such task or service: {text}"))
                 } else {

@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use swarmlet_core::logs::{Merge, Missing, Next, Patience, Plan, Readable, Target, plan};
-use swarmlet_core::model::{NodeId, TaskId};
+use swarmlet_core::model::NodeId;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::publish_logs_request::Kind;
@@ -286,7 +286,7 @@ impl Reader {
 
     /// Returns what to request for a task now, if anything.
     fn wanted(&mut self, state: &State, found: &Readable, first: bool) -> Option<v1::TaskLog> {
-        let id = found.task.as_str();
+        let id = found.part().as_str();
         let (since_ns, tail) = match self.tasks.get(id) {
             // A task that appears while following is read from its beginning.
             None if first => (self.query.since_ns, self.query.tail),
@@ -309,7 +309,7 @@ impl Reader {
         };
         let last_ns = self.tasks.get(id).map_or(0, |task| task.last_ns);
         let progress = Progress {
-            shown: shown(state, &found.task),
+            shown: shown(state, found),
             pid: found.pid,
             container: found.container.clone(),
             last_ns,
@@ -538,15 +538,21 @@ impl Source {
 }
 
 /// Returns what the client needs to know about a task to show its lines.
-fn shown(state: &State, id: &TaskId) -> v1::LogSource {
+fn shown(state: &State, found: &Readable) -> v1::LogSource {
+    let (id, sidecar) = (&found.task, found.sidecar.as_ref());
     let task = state.task(id);
     let node = task.and_then(|task| task.node.as_ref());
     let hostname = node
         .and_then(|node| state.node(node))
         .map(|node| node.description.hostname.clone());
     v1::LogSource {
-        task_id: id.to_string(),
-        task_name: task.map_or_else(|| id.to_string(), |task| task.name()),
+        task_id: found.part().to_string(),
+        main_task_id: sidecar.map(|_| id.to_string()).unwrap_or_default(),
+        task_name: match (task, sidecar) {
+            (Some(task), Some((name, _))) => task.name_of(name),
+            (Some(task), None) => task.name(),
+            (None, _) => id.to_string(),
+        },
         service_id: task
             .map(|task| task.service.to_string())
             .unwrap_or_default(),

@@ -88,7 +88,7 @@ impl Volumes {
         self.note(format!("making a dump of volume {name} in task {place}"));
         let labels = BTreeMap::from([(DUMP.to_owned(), command.to_owned())]);
         let header = header(state, sealed::Kind::Dump, name, labels);
-        let request = recorded(state, name, Kind::Dump(program(task, command)));
+        let request = recorded(state, name, Kind::Dump(program(task, name, command)));
         node.send(request).await?;
         let (writer, bytes) = seal(node, header, key.clone(), output).await?;
         let done = VolumeDone {

@@ -112,9 +112,12 @@ pub(super) fn staged(operation: &Operation, volume: &str, kind: Kind) -> v1::Vol
     }
 }
 
-pub(super) fn program(task: &Task, command: &str) -> v1::VolumeProgram {
+/// A command for the first container of a task that mounts the volume.
+pub(super) fn program(task: &Task, volume: &str, command: &str) -> v1::VolumeProgram {
+    let mut parts = task.parts();
+    let user = parts.find(|part| part.volumes().iter().any(|name| name == volume));
     v1::VolumeProgram {
-        task_id: task.id.to_string(),
+        task_id: user.as_ref().unwrap_or(task).id.to_string(),
         command: command.to_owned(),
     }
 }

@@ -109,7 +109,7 @@ impl Volumes {
             )));
         }
         self.note(format!("loading {origin} into {place}"));
-        let load = recorded(state, name, Kind::Load(program(task, command)));
+        let load = recorded(state, name, Kind::Load(program(task, name, command)));
         let bytes = size(send(&mut node, load, opened.content).await?.bytes);
         Ok(VolumeDone {
             summary: format!("Loaded {origin} into {place}: {bytes}."),

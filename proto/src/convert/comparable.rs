@@ -30,6 +30,12 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 8, 1, 210]),
     (2, &[5, 7, 1, 210]),
     (2, &[6, 1, 210]),
+    // `sidecar` of the containers in the same places, and tasks.status.container.sidecars
+    (2, &[4, 5, 8, 1, 300]),
+    (2, &[4, 8, 8, 1, 300]),
+    (2, &[5, 7, 1, 300]),
+    (2, &[6, 1, 300]),
+    (2, &[5, 12, 5, 300]),
     // Volume.is_per_node. It has no feature: only the end of format 1 sets it, when no older manager runs.
     (2, &[500, 6]),
     // node_volumes, volumes.identity and tasks.volume_identities

@@ -2,7 +2,7 @@
 
 use swarmlet_core::model::{
     ContainerSpec, HealthCheck, HealthTest, LocalKind, LocalPath, LogDriver, Mount, MountKind,
-    RegistryAuth, ResourceRequirements, Resources, TaskSpec,
+    RegistryAuth, ResourceRequirements, Resources, Sidecar, TaskSpec,
 };
 
 use super::Malformed;
@@ -43,6 +43,7 @@ record!(ContainerSpec {
     health,
     registry_auth,
     check,
+    sidecar,
     settings,
     platforms,
     stored_image,
@@ -50,6 +51,13 @@ record!(ContainerSpec {
     local,
     secrets,
     configs
+});
+record!(Sidecar {
+    name,
+    resources,
+    log_driver,
+    after,
+    may_complete
 });
 record!(LocalPath {
     target,
@@ -81,6 +89,7 @@ record!(LogDriver { name, options });
 nested!(
     TaskSpec,
     ContainerSpec,
+    Sidecar,
     LocalPath,
     Mount,
     HealthCheck,

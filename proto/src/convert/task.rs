@@ -1,8 +1,8 @@
 //! Converts tasks.
 
 use swarmlet_core::model::{
-    ContainerStatus, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared, Task, TaskId,
-    TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    ContainerStatus, Draining, NodeId, Probed, RestartHistory, ServiceId, Shared, SidecarStatus,
+    Task, TaskId, TaskPort, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 
 use super::field::{
@@ -110,8 +110,15 @@ record!(ContainerStatus {
     listening,
     unbound,
     image_volumes,
+    sidecars,
     probed;
     memory_kill = memory_kill_ms
+});
+record!(SidecarStatus {
+    name,
+    id,
+    pid,
+    exit_code
 });
 record!(Probed { closed, sockets });
 record!(TaskPort {
@@ -120,7 +127,7 @@ record!(TaskPort {
     protocol,
     mode
 });
-nested!(ContainerStatus, Probed, TaskPort);
+nested!(ContainerStatus, SidecarStatus, Probed, TaskPort);
 record!(Draining { version; since = since_ms });
 record!(RestartHistory {
     failures, attempts; window_start = window_start_ms, not_before = not_before_ms

@@ -206,6 +206,12 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
             |(id, pid, exit_code, address, (ejected, listening, unbound), probed, memory_kill)| {
                 ContainerStatus {
                     image_volumes: vec![id.clone(); unbound.len()],
+                    sidecars: Vec::from_iter(ejected.then(|| SidecarStatus {
+                        name: format!("name of {id}"),
+                        id: id.clone(),
+                        pid,
+                        exit_code,
+                    })),
                     id,
                     pid,
                     exit_code,

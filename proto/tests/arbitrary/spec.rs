@@ -52,6 +52,31 @@ fn local_path() -> impl Strategy<Value = LocalPath> {
         .boxed()
 }
 
+fn sidecar() -> impl Strategy<Value = Sidecar> {
+    let amounts = (resources(), resources());
+    let after = vec(dependency(), 0..2);
+    (
+        text(),
+        amounts,
+        option::of(log_driver()),
+        after,
+        any::<bool>(),
+    )
+        .prop_map(
+            |(name, (limits, reservations), log_driver, after, may_complete)| Sidecar {
+                name,
+                resources: ResourceRequirements {
+                    limits,
+                    reservations,
+                },
+                log_driver,
+                after,
+                may_complete,
+            },
+        )
+        .boxed()
+}
+
 pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
     let list = || vec(text(), 0..3);
     let first = (text(), list(), list(), list(), labels());
@@ -69,8 +94,9 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
         vec(platform(), 0..3),
         engine_options(),
     );
-    (first, second, option::of(stored_image::content()))
-        .prop_map(|(first, second, stored_image)| {
+    let third = (option::of(stored_image::content()), option::of(sidecar()));
+    (first, second, third)
+        .prop_map(|(first, second, (stored_image, sidecar))| {
             let (image, entrypoint, args, env, labels) = first;
             let (files, health, registry_auth, check, settings, platforms, engine) = second;
             let (mounts, secrets, configs, local) = files;
@@ -88,6 +114,7 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
                 registry_auth,
                 stored_image,
                 check,
+                sidecar,
                 settings,
                 platforms,
                 engine,
