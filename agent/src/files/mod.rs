@@ -109,9 +109,25 @@ impl Files {
         })
     }
 
-    /// Records that a task's files are about to be written to the directory in memory.
-    pub(crate) fn expose(&mut self, task: &TaskId) {
-        self.plain.insert(task.clone());
+    /// The files of each [part](Task::parts) of a task that has some. Records that they are about to be written to the
+    /// directory in memory.
+    ///
+    /// # Errors
+    /// As [`of`](Self::of).
+    pub(crate) fn expose_parts(
+        &mut self,
+        scope: &Scope,
+        task: &Task,
+    ) -> Result<BTreeMap<TaskId, Vec<PlainFile>>, RuntimeError> {
+        let mut all = BTreeMap::new();
+        for part in task.parts() {
+            let files = self.of(scope, &part)?;
+            if !files.is_empty() {
+                all.insert(part.id, files);
+            }
+        }
+        self.plain.extend(all.keys().cloned());
+        Ok(all)
     }
 
     /// Removes a task's files from the directory in memory.

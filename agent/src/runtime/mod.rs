@@ -39,7 +39,7 @@ use self::log::{LogLine, LogQuery};
 pub use self::open::open;
 use self::volume::{HostVolume, HostVolumes, WrittenMount};
 
-/// Runs one container per task.
+/// Runs one container per task. A task with sidecars reaches it as its [parts](Task::parts).
 ///
 /// Every step is idempotent and has its own deadline, so if an engine hangs, the step fails and the agent does not
 /// block.
@@ -86,6 +86,19 @@ pub trait Runtime: Send + Sync {
         task: &'a Task,
         ports: &'a [TaskPort],
     ) -> BoxFuture<'a, Result<Container, RuntimeError>>;
+
+    /// As [`start`](Self::start), for a container that joins the network of `main`.
+    fn start_sidecar<'a>(
+        &'a self,
+        _scope: &'a Scope,
+        _part: &'a Task,
+        _main: &'a Container,
+    ) -> BoxFuture<'a, Result<Container, RuntimeError>> {
+        let reason = "a task of several containers needs a node with a container engine";
+        Box::pin(std::future::ready(Err(RuntimeError::Rejected(
+            reason.to_owned(),
+        ))))
+    }
 
     /// Tells the runtime which container the task had when its status was written. Users can rename containers and
     /// copy them with their labels, but identifiers never change.
@@ -402,6 +415,20 @@ pub enum RuntimeError {
     /// The engine does not answer. The state of the containers is unknown, and no conclusions may be drawn.
     #[error("{0}")]
     Unavailable(String),
+}
+
+impl RuntimeError {
+    /// Names the container that it concerns, for a task that has several.
+    pub(crate) fn of(mut self, container: &str) -> Self {
+        let (Self::Rejected(text)
+        | Self::Unprepared(text)
+        | Self::PortTaken(text)
+        | Self::Refused(text)
+        | Self::Unfinished(text)
+        | Self::Unavailable(text)) = &mut self;
+        *text = format!("{container}: {text}");
+        self
+    }
 }
 
 /// Why a runtime cannot be opened on this machine.

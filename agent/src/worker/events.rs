@@ -1,11 +1,13 @@
 //! Records what the managers, the runtime and the health checks report.
 
+use swarmlet_core::model::TaskId;
 use swarmlet_proto::clock::now;
 use tokio::task::{Id, JoinError};
 use tokio::time::Instant;
 
 use super::handle::{Assignments, Command};
-use super::{Done, Worker};
+use super::task_state::Entry;
+use super::{Done, Worker, owner};
 use crate::check::Report;
 use crate::network::listening::Listening;
 use crate::runtime::{RuntimeError, RuntimeEvent};
@@ -32,16 +34,21 @@ impl Worker {
         match event {
             RuntimeEvent::Relist => self.list(),
             RuntimeEvent::Ended(task) => {
-                if let Some(entry) = self.entries.get_mut(&task) {
+                if let Some(entry) = self.entry_of(&task) {
                     entry.suspect();
                 }
             }
             RuntimeEvent::Changed(task) => {
-                if let Some(entry) = self.entries.get_mut(&task) {
+                if let Some(entry) = self.entry_of(&task) {
                     entry.look = true;
                 }
             }
         }
+    }
+
+    fn entry_of(&mut self, part: &TaskId) -> Option<&mut Entry> {
+        let id = owner(&self.entries, part)?;
+        self.entries.get_mut(&id)
     }
 
     pub(super) fn report(&mut self, report: Report) {

@@ -302,6 +302,16 @@ impl Runtime for FakeRuntime {
         .boxed()
     }
 
+    fn start_sidecar<'a>(
+        &'a self,
+        scope: &'a Scope,
+        part: &'a Task,
+        main: &'a Container,
+    ) -> BoxFuture<'a, Result<Container, RuntimeError>> {
+        assert!(main.is_running(), "a sidecar joins a dead network");
+        self.start(scope, part, &[])
+    }
+
     fn inspect<'a>(
         &'a self,
         _scope: &'a Scope,

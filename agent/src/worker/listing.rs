@@ -7,7 +7,7 @@ use swarmlet_core::model::TaskId;
 use tokio::time::Instant;
 
 use super::task_state::Entry;
-use super::{Done, Worker, now};
+use super::{Done, Worker, now, owner};
 use crate::runtime::{Container, Listed, RuntimeError};
 
 /// Pause before listing again if the engine did not answer. Five seconds after the engine's return, all tasks should
@@ -88,10 +88,11 @@ impl Worker {
 
     /// Compares all containers with their known state, and inspects those that differ, because a list may be older
     /// than the last step.
-    fn found(&mut self, listed: Listed) {
+    fn found(&mut self, mut listed: Listed) {
         self.listed = true;
         self.strangers.clear();
-        let has_container = |entry: &&Entry| entry.container.is_some();
+        self.found_groups(&mut listed);
+        let has_container = |entry: &&Entry| entry.container.is_some() && !entry.has_sidecars();
         let known = self.entries.values().filter(has_container);
         let mut missing: BTreeSet<TaskId> = known.map(|entry| entry.id.clone()).collect();
         for task in listed.tasks() {
@@ -124,10 +125,28 @@ impl Worker {
         }
     }
 
+    /// Compares the containers of the tasks with sidecars, and takes them out of the list.
+    fn found_groups(&mut self, listed: &mut Listed) {
+        for entry in self.entries.values_mut().filter(|one| one.has_sidecars()) {
+            let (ids, all) = (entry.part_ids(), &mut listed.containers);
+            let found = ids.iter().filter_map(|id| {
+                let position = all.iter().position(|one| one.task == *id)?;
+                Some(all.swap_remove(position))
+            });
+            let found: Vec<Container> = found.collect();
+            entry.look |= found != entry.group.containers;
+            for (task, _) in &mut listed.unclear {
+                if ids.contains(task) {
+                    *task = entry.id.clone();
+                }
+            }
+        }
+    }
+
     /// Removes all containers whose tasks no manager has assigned.
     pub(super) fn remove_strangers(&mut self) {
         for (task, container) in std::mem::take(&mut self.strangers) {
-            if self.entries.contains_key(&task) {
+            if owner(&self.entries, &task).is_some() {
                 self.strangers.insert(task, container);
             } else {
                 self.remove_stranger(task, Some(container));

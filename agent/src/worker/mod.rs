@@ -20,6 +20,7 @@
 
 mod assign;
 mod events;
+mod group_step;
 mod handle;
 mod listing;
 mod local_endpoints;
@@ -43,7 +44,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use swarmlet_core::model::{Task, TaskId, TaskStatus};
+use swarmlet_core::model::{ContainerStatus, Task, TaskId, TaskStatus};
 use swarmlet_proto::clock::now;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, Id, JoinSet};
@@ -284,10 +285,28 @@ impl Worker {
     }
 }
 
+/// The task that has the container with this identifier, as its only one or as one of its [parts](Task::parts).
+fn owner(entries: &BTreeMap<TaskId, Entry>, part: &TaskId) -> Option<TaskId> {
+    let found = entries.get(part).or_else(|| {
+        let mut groups = entries.values().filter(|entry| entry.has_sidecars());
+        groups.find(|entry| entry.id.short() == part.short() && entry.part_ids().contains(part))
+    });
+    found.map(|entry| entry.id.clone())
+}
+
 /// Tells the runtime which container a task had when its status was written, and asks whether that still runs.
 fn recognize(runtime: &dyn Runtime, entry: &mut Entry) {
     if let Some(container) = &entry.status.container {
         runtime.recognize(&entry.id, &container.id);
         entry.still_runs = runtime.still_runs(&entry.id, container);
+    }
+    for (part, sidecar) in entry.task.iter().flat_map(Task::started_sidecars) {
+        let container = ContainerStatus {
+            id: sidecar.id.clone(),
+            pid: sidecar.pid,
+            ..ContainerStatus::default()
+        };
+        runtime.recognize(&part, &container.id);
+        entry.still_runs &= sidecar.exit_code.is_some() || runtime.still_runs(&part, &container);
     }
 }

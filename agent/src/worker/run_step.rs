@@ -1,5 +1,6 @@
 //! Runs one step of a task.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::sync::watch;
 use super::task_state::{Outcome, Step};
 use crate::network::HostNetwork;
 use crate::runtime::plain_files::{self, PlainFile};
-use crate::runtime::{Runtime, RuntimeError, Scope};
+use crate::runtime::{Container, Runtime, RuntimeError, Scope};
 
 /// A step with everything that it needs.
 pub(super) struct RunStep {
@@ -17,8 +18,8 @@ pub(super) struct RunStep {
     pub(super) id: TaskId,
     pub(super) task: Option<Task>,
     pub(super) ports: Vec<TaskPort>,
-    /// The secrets and configs of a container that is to start.
-    pub(super) files: Vec<PlainFile>,
+    /// The secrets and configs of the containers that are to start, by the identifiers of the task's parts.
+    pub(super) files: BTreeMap<TaskId, Vec<PlainFile>>,
     pub(super) grace: Duration,
     pub(super) scope: Arc<Scope>,
     pub(super) runtime: Arc<dyn Runtime>,
@@ -78,7 +79,22 @@ impl RunStep {
         Ok(task)
     }
 
+    pub(super) fn files_of(&self, part: &TaskId) -> &[PlainFile] {
+        self.files.get(part).map_or(&[], Vec::as_slice)
+    }
+
+    /// Starts the container that has the task's networks and ports.
+    pub(super) async fn start(&self, task: Task) -> Result<Container, RuntimeError> {
+        self.wait_for_balancer().await;
+        let task = self.connectable(task).await?;
+        plain_files::write(&self.scope, &self.id, self.files_of(&self.id))?;
+        self.runtime.start(&self.scope, &task, &self.ports).await
+    }
+
     pub(super) async fn run(self) -> Result<Outcome, RuntimeError> {
+        if let Some(task) = self.task.as_ref().filter(|task| task.spec.has_sidecars()) {
+            return self.run_group(task).await;
+        }
         let (runtime, scope) = (&self.runtime, &*self.scope);
         let without_task = || RuntimeError::Rejected("a container without a task".to_owned());
         match self.step {
@@ -89,11 +105,7 @@ impl RunStep {
             }
             Step::Start => {
                 let task = self.task.clone().ok_or_else(without_task)?;
-                self.wait_for_balancer().await;
-                let task = self.connectable(task).await?;
-                plain_files::write(scope, &self.id, &self.files)?;
-                let container = runtime.start(scope, &task, &self.ports).await?;
-                Ok(Outcome::Found(Some(container)))
+                Ok(Outcome::Found(Some(self.start(task).await?)))
             }
             Step::Inspect => Ok(Outcome::Found(runtime.inspect(scope, &self.id).await?)),
             Step::Stop => {

@@ -1,12 +1,14 @@
 //! Starts the next step of each task.
 
+use std::collections::BTreeMap;
+
 use swarmlet_core::model::{TaskId, TaskState};
 use swarmlet_proto::clock::now;
 use tokio::time::Instant;
 
 use super::run_step::RunStep;
 use super::task_state::{Entry, Step};
-use super::{Done, Worker, outbox};
+use super::{Done, Worker, outbox, owner};
 use crate::cause::chain;
 use crate::check::Checker;
 use crate::network::listening::Listener;
@@ -25,7 +27,7 @@ impl Worker {
         }
         if self.listed && self.complete {
             let entries = &self.entries;
-            self.files.hide_others(|id| entries.contains_key(id));
+            self.files.hide_others(|id| owner(entries, id).is_some());
         }
         self.rebind(moment);
         // Published before anything is started, because a new container may get the address of one that is gone.
@@ -89,7 +91,9 @@ impl Worker {
             self.ports.release(id, now());
         }
         if self.listed && !entry.needs_plain_files() {
-            self.files.hide(id);
+            for part in entry.part_ids() {
+                self.files.hide(&part);
+            }
         }
         if entry.is_gone() {
             self.forget(id);
@@ -134,20 +138,17 @@ impl Worker {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
-        let (mut ports, mut files) = (Vec::new(), Vec::new());
+        let (mut ports, mut files) = (Vec::new(), BTreeMap::new());
         match step {
             Step::Prepare => entry.advance(TaskState::Preparing, "preparing", None, now()),
             Step::Start => {
                 let Some(task) = &entry.task else { return };
-                match self.files.of(&self.scope, task) {
+                match self.files.expose_parts(&self.scope, task) {
                     Ok(found) => files = found,
                     Err(error) => {
                         entry.failed(step, &error, moment, now());
                         return;
                     }
-                }
-                if !files.is_empty() {
-                    self.files.expose(id);
                 }
                 match self.ports.allot(task, now()) {
                     Ok(allotted) => ports = allotted,

@@ -12,6 +12,7 @@
 
 mod connections;
 pub(super) mod follow;
+pub(super) mod group;
 mod progress;
 mod restart;
 
@@ -23,6 +24,7 @@ use swarmlet_core::model::{
 use tokio::time::Instant;
 
 use self::follow::Checked;
+use self::group::Group;
 use self::restart::Again;
 use crate::runtime::{Container, ContainerState};
 
@@ -45,6 +47,8 @@ pub(super) enum Step {
 pub(super) enum Outcome {
     Prepared,
     Found(Option<Container>),
+    /// The containers of a task with sidecars.
+    FoundAll(Vec<Container>),
     Removed,
 }
 
@@ -57,6 +61,8 @@ pub(super) struct Entry {
     pub(super) assigned: bool,
     pub(super) status: TaskStatus,
     pub(super) container: Option<Container>,
+    /// For a task with sidecars, what `container` stands for.
+    pub(super) group: Group,
     /// Whether the container must be inspected before the next decision.
     pub(super) look: bool,
     /// Whether everything needed for a start is there.
@@ -97,6 +103,7 @@ impl Entry {
             assigned: true,
             status: task.status.clone(),
             container: None,
+            group: Group::default(),
             look: true,
             prepared: false,
             step: None,
@@ -144,6 +151,7 @@ impl Entry {
             still_runs: false,
             seen: container.is_some(),
             container,
+            group: Group::default(),
             suspect: false,
             attempt: 0,
             checked: None,
@@ -221,6 +229,9 @@ impl Entry {
         }
         let desired = self.task.as_ref()?.desired;
         match self.container.as_ref().map(|container| &container.state) {
+            // A sidecar has not started yet.
+            Some(ContainerState::Running(_))
+                if self.group.can_continue && self.former.is_none() => {}
             // The container of the previous run still runs if its ports are bound to a former address of the host.
             Some(ContainerState::Running(_) | ContainerState::Paused) => {
                 return self.former.as_ref().map(|_| Step::Stop);

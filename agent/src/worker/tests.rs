@@ -6,6 +6,8 @@ mod adoption;
 mod alone;
 #[path = "files_tests.rs"]
 mod files;
+#[path = "sidecar_tests.rs"]
+mod sidecar;
 #[path = "silent_tests.rs"]
 mod silent;
 

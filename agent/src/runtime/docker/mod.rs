@@ -304,7 +304,16 @@ impl Runtime for DockerRuntime {
         task: &'a Task,
         ports: &'a [TaskPort],
     ) -> BoxFuture<'a, Result<Container, RuntimeError>> {
-        self.start_task(scope, task, ports).boxed()
+        self.start_task(scope, task, ports, None).boxed()
+    }
+
+    fn start_sidecar<'a>(
+        &'a self,
+        scope: &'a Scope,
+        part: &'a Task,
+        main: &'a Container,
+    ) -> BoxFuture<'a, Result<Container, RuntimeError>> {
+        self.start_task(scope, part, &[], Some(main)).boxed()
     }
 
     fn recognize(&self, task: &TaskId, container: &str) {

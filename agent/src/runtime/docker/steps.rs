@@ -23,13 +23,15 @@ const CREATE_DEADLINE: Duration = Duration::from_secs(3600);
 const STOP_SLACK: Duration = Duration::from_secs(30);
 
 impl DockerRuntime {
+    /// `main` is the container whose network a sidecar joins.
     pub(super) async fn start_task(
         &self,
         scope: &Scope,
         task: &Task,
         ports: &[TaskPort],
+        main: Option<&Container>,
     ) -> Result<Container, RuntimeError> {
-        let started = self.create_and_start(scope, task, ports).await;
+        let started = self.create_and_start(scope, task, ports, main).await;
         if started.is_err() {
             self.doubt_networks().await;
         }
@@ -41,6 +43,7 @@ impl DockerRuntime {
         scope: &Scope,
         task: &Task,
         ports: &[TaskPort],
+        main: Option<&Container>,
     ) -> Result<Container, RuntimeError> {
         let creation = match self.creations.take(&task.id) {
             Some(begun) => begun,
@@ -52,7 +55,7 @@ impl DockerRuntime {
                     // An earlier attempt created it, maybe with other ports, and did not start it.
                     self.remove_id(&found.id).await?;
                 }
-                self.begin_creation(scope, task, ports).await?
+                self.begin_creation(scope, task, ports, main).await?
             }
         };
         let id = self.creations.wait(&task.id, creation).await?;
@@ -81,6 +84,7 @@ impl DockerRuntime {
         scope: &Scope,
         task: &Task,
         ports: &[TaskPort],
+        main: Option<&Container>,
     ) -> Result<Creation, RuntimeError> {
         self.provide_volumes(scope, task).await?;
         self.ensure_networks(scope, task).await?;
@@ -92,6 +96,11 @@ impl DockerRuntime {
             socket_relay::ensure(scope, engine).await.map_err(failed)?;
         }
         let mut body = create::body(scope, task, ports)?;
+        if let Some(main) = main {
+            // The engine also gives it the host name, `/etc/hosts` and `/etc/resolv.conf` of that container.
+            let host = body.host_config.get_or_insert_default();
+            host.network_mode = Some(format!("container:{}", main.id));
+        }
         if let Some(container) = task.spec.container() {
             body.image = Some(self.image_name(container).await?);
             self.directories.provide(scope, container).await?;

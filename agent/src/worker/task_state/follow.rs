@@ -22,8 +22,8 @@ const PAUSED: &str = "paused";
 /// The error of such a task, shown by `service ps`.
 pub(in crate::worker) const RESUME: &str = "paused: receives no connections until docker unpause";
 
-/// The message of an unhealthy task that must stop before it counts as failed.
-const STOPPING: &str = "stopping";
+/// The message of a task that must stop before it counts as ended.
+pub(super) const STOPPING: &str = "stopping";
 
 /// The result of the node's own health check.
 pub(super) struct Checked {
@@ -168,7 +168,7 @@ impl Entry {
         self.end(TaskState::Failed, message, Some(error), now);
     }
 
-    fn eject(&mut self, ejected: bool) {
+    pub(super) fn eject(&mut self, ejected: bool) {
         if let Some(container) = &mut self.status.container {
             container.ejected = ejected;
         }
@@ -198,7 +198,7 @@ impl Entry {
         Some((before, None))
     }
 
-    fn writes_shared_data(&self) -> bool {
+    pub(super) fn writes_shared_data(&self) -> bool {
         let mut task = self.task.iter();
         task.any(|task| task.spec.writes_shared_data())
     }

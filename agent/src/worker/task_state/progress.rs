@@ -5,6 +5,7 @@ use std::time::Duration;
 use swarmlet_core::model::{ContainerStatus, TaskState, Timestamp};
 use tokio::time::Instant;
 
+use super::group::Group;
 use super::{Entry, Outcome, Step};
 use crate::runtime::{Container, ContainerState, RuntimeError};
 
@@ -40,7 +41,13 @@ impl Entry {
                 self.suspect = false;
                 self.observe(container, now);
             }
+            Outcome::FoundAll(containers) => {
+                self.seen = true;
+                self.suspect = false;
+                self.observe_group(containers, now);
+            }
             Outcome::Removed => {
+                self.group = Group::default();
                 self.container = None;
                 self.former = None;
             }
@@ -109,7 +116,7 @@ impl Entry {
         self.look = true;
     }
 
-    fn observe(&mut self, container: Option<Container>, now: Timestamp) {
+    pub(super) fn observe(&mut self, container: Option<Container>, now: Timestamp) {
         let Some(container) = container else {
             // A container that was never seen may not exist yet: an earlier agent may have stopped between reporting
             // `Starting` and creating the container.
@@ -151,6 +158,7 @@ impl Entry {
             image_volumes: container.image_volumes.clone(),
             probed,
             memory_kill,
+            sidecars: Vec::new(),
         });
         self.status.ports.clone_from(&container.ports);
         if !self.is_leaving() {
@@ -174,7 +182,7 @@ impl Entry {
     }
 }
 
-fn exit_code(container: &Container) -> Option<i32> {
+pub(super) fn exit_code(container: &Container) -> Option<i32> {
     match container.state {
         ContainerState::Exited { code, .. } | ContainerState::Interrupted { code } => Some(code),
         ContainerState::Created | ContainerState::Running(_) | ContainerState::Paused => None,

@@ -99,6 +99,7 @@ impl Entry {
         self.prepared = false;
         self.ran_for = Duration::ZERO;
         self.ends_with = None;
+        self.group.end = None;
         self.former = self.container.as_ref().map(|found| found.id.clone());
         self.status = TaskStatus {
             state: TaskState::Accepted,
