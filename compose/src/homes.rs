@@ -109,8 +109,8 @@ pub(crate) fn choose(services: &[Item<'_>], project: &Project<'_>, deployed: &De
     let (mut existing, mut subpaths) = (deployed.volumes.clone(), BTreeMap::new());
     let own = deployed.services.iter();
     for spec in own.filter(|spec| is_of(&spec.labels, &project.name)) {
-        let place = |target: &str| (spec.name.clone(), target.trim_end_matches('/').to_owned());
-        for container in &spec.task.containers {
+        for (name, container) in spec.container_names().zip(&spec.task.containers) {
+            let place = |target: &str| (name.to_owned(), target.trim_end_matches('/').to_owned());
             let local = container.local.iter();
             homes
                 .running

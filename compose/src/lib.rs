@@ -60,6 +60,7 @@ mod ports;
 mod project;
 mod service;
 mod settings;
+mod sidecars;
 mod sources;
 mod spelling;
 mod unsupported;

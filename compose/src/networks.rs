@@ -5,6 +5,7 @@ use swarmlet_core::model::{Attachment, EngineNetwork};
 use crate::definitions::{DEFAULT_NETWORK, Definition, Kind};
 use crate::item::Item;
 use crate::service::Draft;
+use crate::sidecars;
 
 const KEYS: [&str; 8] = [
     "aliases",
@@ -19,6 +20,9 @@ const KEYS: [&str; 8] = [
 
 /// Attaches the service to its networks, unless `network_mode` has done so.
 pub(crate) fn attach(service: &Item<'_>, draft: &mut Draft<'_>) {
+    if sidecars::named(service).is_some() {
+        return;
+    }
     let field = service.entry("networks").filter(|field| !field.is_empty());
     if let Some(network) = draft.spec.task.engine_network() {
         if let Some(field) = field {

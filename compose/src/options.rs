@@ -56,11 +56,13 @@ fn network_mode(field: &Item<'_>, draft: &mut Draft<'_>) {
             network: mode.to_owned(),
             aliases: Vec::new(),
         }),
-        _ if mode.starts_with("service:") || mode.starts_with("container:") => field.error(
-            "containers cannot share the network of another container: put both services into one network",
+        // `sidecars` reads it once all services are known.
+        _ if mode.starts_with("service:") => {}
+        _ if mode.starts_with("container:") => field.error(
+            "a container outside of the stack may run on another host: name a service of the file, as in service:web",
         ),
         _ => field.error(format!(
-            "unsupported network mode {mode:?}: expected host, none or bridge; name networks under networks:"
+            "unsupported network mode {mode:?}: expected host, none, bridge or service:NAME; name networks under networks:"
         )),
     }
 }

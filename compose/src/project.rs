@@ -22,7 +22,7 @@ use crate::sources::{Files, ReadFile, Reader, Source, content};
 use crate::variables::{Variables, replaced};
 use crate::volume_names::{self, Deployed, Owner};
 use crate::yaml::{Node, parse};
-use crate::{addresses, jobs, mounts, notes, order, ports, service};
+use crate::{addresses, jobs, mounts, notes, order, ports, service, sidecars};
 
 const KEYS: [&str; 9] = [
     "include", "name", "version", "services", "jobs", "networks", "volumes", "secrets", "configs",
@@ -52,6 +52,14 @@ pub struct Stack {
     pub large: Vec<LargePath>,
 }
 
+impl Stack {
+    /// The services of the files: each of the stack, followed by its sidecars.
+    pub fn parts(&self) -> impl Iterator<Item = &Service> {
+        let services = self.services.iter();
+        services.flat_map(|service| [service].into_iter().chain(&service.sidecars))
+    }
+}
+
 /// A service of a stack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
@@ -59,6 +67,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// How to build its image.
     pub build: Option<Build>,
+    /// The services of the file that are sidecars in `spec`, as they would run alone. Each has its build.
+    pub sidecars: Vec<Service>,
     /// The first entry of `depends_on`: its place in the file, and its key.
     pub(crate) first_dependency: Option<(Position, String)>,
     /// The key that sets its restart condition, with its place in the file.
@@ -272,8 +282,8 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
         &project,
         deployed.unwrap_or(&Deployed::default()),
     );
-    let stack = translate(&services, &project);
-    Some(checked(stack, &services, &project))
+    let (stack, names) = translate(&services, &project);
+    Some(checked(stack, &names, &services, &project))
 }
 
 /// Checks the top of the file, and tells the project which services it has.
@@ -326,14 +336,12 @@ fn active_services<'a>(
     Some(services)
 }
 
-fn translate(services: &[Item<'_>], project: &Project<'_>) -> Stack {
+/// The second value has further names of services, for [`service::add_name`].
+fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(String, String)>) {
     let (mut services, names): (Vec<Service>, Vec<_>) = services
         .iter()
         .map(|item| service::read(item, project))
         .unzip();
-    for (service, name) in names.iter().flatten() {
-        service::add_name(&mut services, &project.service_name(service), name);
-    }
     jobs::check_dependants(&services, project.log);
     order::check_cycles(&services, project);
     order::run_once(&mut services, project);
@@ -347,7 +355,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> Stack {
     let mut configs: Vec<FileSpec> = stored(Kind::Config, FileKind::Config);
     let shipped = project.shipped.take();
     configs.extend(shipped.files.into_values());
-    Stack {
+    let stack = Stack {
         networks: definitions.networks(),
         secrets: stored(Kind::Secret, FileKind::Secret),
         configs,
@@ -357,11 +365,17 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> Stack {
         notes: Vec::new(),
         filled: shipped.filled,
         large: shipped.large,
-    }
+    };
+    (stack, names.concat())
 }
 
 /// Checks what depends on several parts, and sorts the services. They are still in the order of `items`.
-fn checked(mut stack: Stack, items: &[Item<'_>], project: &Project<'_>) -> Stack {
+fn checked(
+    mut stack: Stack,
+    names: &[(String, String)],
+    items: &[Item<'_>],
+    project: &Project<'_>,
+) -> Stack {
     addresses::check(items, &stack);
     ports::check_shared(items, &stack.services);
     let configs = stack.configs.iter();
@@ -369,7 +383,11 @@ fn checked(mut stack: Stack, items: &[Item<'_>], project: &Project<'_>) -> Stack
     for (item, service) in items.iter().zip(&stack.services) {
         notes::container(item, &service.spec.task.containers[0], &configs);
     }
-    stack.services = order::sort(stack.services);
+    let mut services = sidecars::join(stack.services, items, project);
+    for (service, name) in names {
+        service::add_name(&mut services, &project.service_name(service), name);
+    }
+    stack.services = order::sort(services);
     stack.notes = project.log.take_notes();
     stack
 }

@@ -12,7 +12,7 @@ use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
     blame, build, deploy, environment, extensions, files, health, jobs, mounts, networks, options,
-    order, ports, settings, unsupported,
+    order, ports, settings, sidecars, unsupported,
 };
 
 /// The label of a service with its image, as in Docker.
@@ -198,6 +198,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     if let Some(build) = &build {
         draft.container.image.clone_from(&build.image);
     }
+    sidecars::check_keys(item);
     networks::attach(item, &mut draft);
     ports::without_mapping(item, &mut draft.spec);
     draft.container.env = environment::read(item, project);
@@ -206,6 +207,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         deploy::read(section, &mut draft);
     }
     draft.spec.task.restart = deploy::restart(item, section.as_ref());
+    draft.spec.mode = sidecars::mode(item, project).unwrap_or(draft.spec.mode);
     order::after_lenders(item, &mut draft);
     mounts::volumes(item, &mut draft);
     let Draft {
@@ -237,6 +239,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     let service = Service {
         spec,
         build,
+        sidecars: Vec::new(),
         first_dependency,
         restart_key: deploy::restart_key(item, section.as_ref())
             .map(|key| (key.at.clone(), key.path.clone())),
@@ -246,7 +249,8 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
 
 /// Adds a name to all networks of a service, which `container_name` or `links` of any service introduced.
 pub(crate) fn add_name(services: &mut [Service], service: &str, name: &str) {
-    let service = services.iter_mut().find(|found| found.spec.name == service);
+    let has = |found: &&mut Service| found.spec.container_names().any(|one| one == service);
+    let service = services.iter_mut().find(has);
     for attachment in service
         .into_iter()
         .flat_map(|service| &mut service.spec.task.networks)

@@ -106,10 +106,12 @@ pub(crate) fn choose(project: &Project<'_>, deployed: &Deployed) -> BTreeMap<Own
     let mut running: BTreeMap<(&str, &str), &str> = BTreeMap::new();
     let own = deployed.services.iter();
     for spec in own.filter(|spec| is_of(&spec.labels, &project.name)) {
-        let mounts = spec.task.containers.iter().flat_map(|one| &one.mounts);
-        for mount in mounts.filter(|mount| mount.kind == MountKind::Volume) {
-            let place = (spec.name.as_str(), mount.target.trim_end_matches('/'));
-            running.insert(place, mount.source.trim_end_matches(PER_SLOT));
+        for (name, container) in spec.container_names().zip(&spec.task.containers) {
+            let mounts = container.mounts.iter();
+            for mount in mounts.filter(|mount| mount.kind == MountKind::Volume) {
+                let place = (name, mount.target.trim_end_matches('/'));
+                running.insert(place, mount.source.trim_end_matches(PER_SLOT));
+            }
         }
     }
     // Mistakes in the mounts are reported when the services are read.

@@ -151,11 +151,9 @@ impl<'a> Changes<'a> {
         let images = images::ask(stack, built, &args.images, client).await?;
         let services = stack.services.iter().map(|service| {
             let mut spec = service.spec.clone();
-            let container = &mut spec.task.containers[0];
-            let image = images.get(&container.image).cloned().unwrap_or_default();
-            container.registry_auth = image.auth;
+            let query = images::apply(&images, &mut spec);
             let old = existing.get(&spec.name);
-            Put::new(spec, image.query, old)
+            Put::new(spec, query, old)
         });
         let services = services.collect();
         notes::print(stack, &existing, &args.plan);

@@ -57,7 +57,7 @@ pub(super) async fn stack(
 
 /// The full name of a service of a stack, which may be given as in the Compose file.
 fn name_in_stack(given: &str, stack: &str, services: &[Service]) -> Result<String> {
-    let names = || services.iter().map(|one| one.spec.name.as_str());
+    let names = || services.iter().flat_map(|one| one.spec.container_names());
     let long = format!("{stack}_{given}");
     let found = names()
         .find(|name| *name == long)

@@ -152,7 +152,9 @@ impl LogLines {
             (_, Some(source)) if self.style.details => {
                 text += &format!(
                     "swarmlet.node.id={},swarmlet.service.id={},swarmlet.task.id={}",
-                    source.node_id, source.service_id, source.task_id
+                    source.node_id,
+                    source.service_id,
+                    task_of(source)
                 );
                 if !line.details.is_empty() {
                     text.push(',');
@@ -175,7 +177,7 @@ impl LogLines {
         };
         if !self.style.no_task_ids {
             name.push('.');
-            let id = source.task_id.as_str();
+            let id = task_of(source);
             let length = if self.style.no_trunc { id.len() } else { SHORT };
             name += id.get(..length).unwrap_or(id);
         }
@@ -201,7 +203,10 @@ impl LogLines {
                 Out::Stderr => "stderr",
             },
             service: &source.service_id,
-            task: &line.task_id,
+            task: self
+                .sources
+                .get(&line.task_id)
+                .map_or(line.task_id.as_str(), task_of),
             name: &source.task_name,
             node: &source.node_id,
             hostname: &source.hostname,
@@ -212,6 +217,14 @@ impl LogLines {
         let mut json = serde_json::to_vec(&record).unwrap_or_default();
         json.push(b'\n');
         json
+    }
+}
+
+/// The task that wrote the lines. Those of a sidecar come with another identifier.
+fn task_of(source: &v1::LogSource) -> &str {
+    match source.main_task_id.as_str() {
+        "" => &source.task_id,
+        main => main,
     }
 }
 
@@ -229,6 +242,7 @@ mod tests {
             lines.source(v1::LogSource {
                 task_id: task.to_owned(),
                 task_name: format!("ng.{slot}"),
+                main_task_id: String::new(),
                 service_id: "svc".to_owned(),
                 node_id: format!("node-of-{hostname}"),
                 hostname: hostname.to_owned(),

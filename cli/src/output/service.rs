@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use serde::Serialize;
 use swarmlet_core::condition::{self, at_once};
 use swarmlet_core::model::{
-    Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, Resources, Service,
-    ServiceMode, Strategy, Task, TaskState, Timestamp, UnhealthyAction,
+    Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, ResourceRequirements,
+    Resources, Service, ServiceMode, Strategy, Task, TaskState, Timestamp, UnhealthyAction,
 };
 use swarmlet_core::triggers::next_run;
 
@@ -234,6 +234,31 @@ fn placement(placement: &Placement) -> Vec<(&'static str, String)> {
     title.into_iter().chain(lines).collect()
 }
 
+fn resources(resources: &ResourceRequirements) -> Vec<(&'static str, String)> {
+    let both = [
+        (" Limits:", &resources.limits),
+        (" Reservations:", &resources.reservations),
+    ];
+    let given = both
+        .into_iter()
+        .filter(|(_, it)| **it != Resources::default());
+    given.map(|(name, it)| (name, amounts(it))).collect()
+}
+
+/// The section of a sidecar; empty for the main container.
+fn sidecar(spec: &ContainerSpec) -> Vec<(String, String)> {
+    let Some(sidecar) = &spec.sidecar else {
+        return Vec::new();
+    };
+    let mut lines = container(spec);
+    lines[0] = ("Sidecar:", sidecar.name.clone());
+    lines.extend(resources(&sidecar.resources));
+    let lines = lines
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value));
+    lines.chain(engine::lines(&spec.engine)).collect()
+}
+
 /// The service's container settings.
 fn container(container: &ContainerSpec) -> Vec<(&'static str, String)> {
     let platforms: Vec<_> = container
@@ -347,14 +372,11 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
     for (name, value) in engine.unwrap_or_default() {
         line(&name, &value);
     }
-    let resources = &spec.task.resources;
-    for (name, amount) in [
-        (" Limits:", &resources.limits),
-        (" Reservations:", &resources.reservations),
-    ] {
-        if *amount != Resources::default() {
-            line(name, &amounts(amount));
-        }
+    for (name, value) in resources(&spec.task.resources) {
+        line(name, &value);
+    }
+    for (name, value) in spec.task.containers.iter().flat_map(sidecar) {
+        line(&name, &value);
     }
     for attachment in &spec.task.networks {
         let names = [&[attachment.network.clone()][..], &attachment.aliases].concat();

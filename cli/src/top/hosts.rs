@@ -62,7 +62,7 @@ fn column(host: &Host, tasks: &[&Task], now: Timestamp) -> HostColumn {
     let total = &node.description.resources;
     let (mut cpus, mut memory) = (0, 0_u64);
     for task in tasks {
-        let reserved = &task.spec.resources.reservations;
+        let reserved = task.spec.reservations();
         cpus += reserved.nano_cpus;
         memory = memory.saturating_add(reserved.memory_bytes);
     }

@@ -1,4 +1,4 @@
-# Containers cannot share a network namespace, because they may run on different hosts. The host's network excludes others.
+# Only a service of the file can lend its network. The host's network excludes others.
 services:
   a: {image: web, network_mode: "service:b"}
   b: {image: web, network_mode: "container:web"}

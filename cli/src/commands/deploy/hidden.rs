@@ -39,7 +39,7 @@ pub(super) fn warnings<'a>(
     let containers = running.into_iter().flat_map(|spec| &spec.task.containers);
     let mounts = containers.flat_map(|container| &container.mounts);
     let used: BTreeSet<&str> = mounts.map(|mount| mount.source.as_str()).collect();
-    let warnings = stack.services.iter().filter_map(|service| {
+    let warnings = stack.parts().filter_map(|service| {
         let container = service.spec.task.container()?;
         let is_at_risk = |target: &str| {
             let path = container.local_path(target);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use swarmlet_compose::Stack;
-use swarmlet_core::model::RegistryAuth;
+use swarmlet_core::model::{RegistryAuth, ServiceSpec};
 use swarmlet_proto::v1;
 
 use crate::args::ImageFlags;
@@ -47,7 +47,7 @@ pub(super) async fn ask(
         .buffer_unordered(AT_ONCE)
         .try_collect()
         .await?;
-    let builds = stack.services.iter().filter_map(|one| one.build.as_ref());
+    let builds = stack.parts().filter_map(|one| one.build.as_ref());
     for name in builds.map(|one| &one.image).collect::<BTreeSet<_>>() {
         let query = images.get(name).and_then(|image| image.query.as_ref());
         if query.is_some_and(|query| query.answers.iter().any(|one| one.error.is_some())) {
@@ -57,6 +57,37 @@ pub(super) async fn ask(
         }
     }
     Ok(images)
+}
+
+/// Gives the containers of a service their credentials, and returns the registries' answers about their images.
+pub(super) fn apply(
+    images: &BTreeMap<String, Image>,
+    spec: &mut ServiceSpec,
+) -> Option<v1::ImageQuery> {
+    let (mut queries, mut all) = (Vec::new(), v1::ImageQuery::default());
+    for container in &mut spec.task.containers {
+        let image = images.get(&container.image).cloned().unwrap_or_default();
+        container.registry_auth = image.auth;
+        if image.query.is_none() {
+            // An empty answer keeps the leader from asking a registry about an image that is built.
+            all.answers.push(v1::ImageAnswer {
+                name: container.image.clone(),
+                ..v1::ImageAnswer::default()
+            });
+        }
+        queries.extend(image.query);
+    }
+    if !spec.task.has_sidecars() || queries.is_empty() {
+        return queries.pop();
+    }
+    // The credentials of a query count for all images, which may be in different registries. The answers need none.
+    for query in queries {
+        all.answers.extend(query.answers);
+        if all.auth_error.is_empty() {
+            all.auth_error = query.auth_error;
+        }
+    }
+    Some(all)
 }
 
 async fn one(name: String, flags: &ImageFlags, client: &Client) -> Result<(String, Image)> {

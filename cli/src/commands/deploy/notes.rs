@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_compose::Stack;
-use swarmlet_core::model::{ContainerSpec, Service};
+use swarmlet_core::model::{ContainerSpec, Service, TaskSpec};
 use swarmlet_proto::clock::now;
 
 use crate::args::DryRunFlags;
@@ -15,6 +15,8 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
     let (mut is_due, mut earlier) = (plan.dry_run, Vec::new());
     for service in &stack.services {
         let old = existing.get(&service.spec.name);
+        let sidecars = old.map(|old| places_of_sidecars(&old.spec.task));
+        is_due |= sidecars != Some(places_of_sidecars(&service.spec.task));
         let old = old.and_then(|old| old.spec.task.container());
         let (Some(old), Some(new)) = (old, service.spec.task.container()) else {
             is_due = true;
@@ -43,6 +45,10 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
             "service {name} mounts its relative paths as version 0.1 did, until a deployment replaces its tasks"
         );
     }
+}
+
+fn places_of_sidecars(task: &TaskSpec) -> Vec<BTreeSet<(&str, &str)>> {
+    task.containers.iter().skip(1).map(places).collect()
 }
 
 /// The targets of the mounts and secrets, with their sources.

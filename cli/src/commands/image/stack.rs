@@ -43,29 +43,38 @@ pub(crate) async fn build(
 ) -> Result<BTreeSet<String>> {
     let is_asked = |build: &Build| build.always || args.builds.build;
     if !stack
-        .services
-        .iter()
+        .parts()
         .any(|one| one.build.as_ref().is_some_and(is_asked))
     {
         return Ok(BTreeSet::new());
     }
     let nodes: Vec<Node> = client.nodes_by_id().await?.into_values().collect();
-    let wanted = wanted(&stack.services, &is_asked, &nodes)?;
+    let parts = parts(stack);
+    let wanted = wanted(&parts, &is_asked, &nodes)?;
     let references = match args.plan.dry_run {
         true => assume_unchanged(&wanted, client).await?,
         false => build_all(&wanted, args, client).await?,
     };
-    let pinned = stack.services.iter().map(|service| {
-        let position = position_of(service, &wanted)?;
-        Some(references[position].clone())
-    });
-    let pinned: Vec<Option<String>> = pinned.collect();
-    for (service, reference) in stack.services.iter_mut().zip(pinned) {
-        if let Some(reference) = reference {
-            service.spec.task.containers[0].image = reference;
+    let tasks = stack.services.iter_mut().map(|one| &mut one.spec.task);
+    for (container, part) in tasks.flat_map(|task| &mut task.containers).zip(&parts) {
+        if let Some(position) = position_of(part, &wanted) {
+            container.image.clone_from(&references[position]);
         }
     }
     Ok(references.into_iter().collect())
+}
+
+/// One service for each container, in their order. A sidecar runs on the nodes of its main service.
+fn parts(stack: &Stack) -> Vec<Service> {
+    let mut parts = Vec::new();
+    for service in &stack.services {
+        parts.push(service.clone());
+        for mut sidecar in service.sidecars.iter().cloned() {
+            sidecar.spec.task.placement = service.spec.task.placement.clone();
+            parts.push(sidecar);
+        }
+    }
+    parts
 }
 
 /// The build of a service, or else the one whose image it names.
@@ -220,10 +229,10 @@ async fn assume_unchanged(wanted: &[Wanted<'_>], client: &Client) -> Result<Vec<
         eprintln!(
             "Image {image} would be built for {platforms}. If it changes, its tasks are replaced."
         );
-        let running = existing
-            .iter()
-            .filter(|service| one.services.contains(&service.spec.name.as_str()));
-        let mut running = running.filter_map(|service| service.spec.task.container());
+        let specs = existing.iter().map(|service| &service.spec);
+        let running = specs.flat_map(|spec| spec.container_names().zip(&spec.task.containers));
+        let running = running.filter(|(name, _)| one.services.contains(name));
+        let mut running = running.map(|(_, container)| container);
         let is_built = |reference: &str| {
             reference
                 .split_once('@')

@@ -61,8 +61,9 @@ pub(crate) async fn target(given: String, prefer: Prefer, client: &Client) -> St
     // Without the list, the request itself tells what is wrong.
     let all = client.services().await.unwrap_or_default();
     let has = |target: &str| {
-        all.iter().any(|one| {
-            let rest = target.strip_prefix(&one.spec.name);
+        let mut names = all.iter().flat_map(|one| one.spec.container_names());
+        names.any(|name| {
+            let rest = target.strip_prefix(name);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         })
     };
