@@ -48,6 +48,10 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
+        "docs/sidecars.md",
+        DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
+    ),
+    (
         "docs/images.md",
         DoesNotRun("needs an engine on the reader's computer: `from_source` pushes and builds"),
     ),

@@ -11,6 +11,7 @@ mod order;
 mod patterns;
 mod removal;
 mod scheduled;
+mod sidecar;
 mod unchanged;
 
 use std::{fs, path::Path, thread, time::Duration, time::Instant};
