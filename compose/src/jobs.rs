@@ -43,7 +43,7 @@ const REFUSED: &[(&str, &str)] = &[
 
 const EXAMPLE: &str = "add triggers: {schedule: [\"0 3 * * *\"]}, or triggers: {manual: true}";
 
-fn is_job(item: &Item<'_>) -> bool {
+pub(crate) fn is_job(item: &Item<'_>) -> bool {
     item.path.starts_with("jobs.")
 }
 

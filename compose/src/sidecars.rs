@@ -10,14 +10,14 @@ use swarmlet_core::model::{
 };
 
 use crate::item::Item;
-use crate::order;
 use crate::project::{Project, Service};
 use crate::spelling::advice;
+use crate::{jobs, order};
 
 const KEY: &str = "network_mode";
 
 /// Keys that would change the network, or that need a service. A silent loss would break the application.
-const REFUSED: [&str; 12] = [
+const REFUSED: [&str; 13] = [
     "ports",
     "networks",
     "hostname",
@@ -29,6 +29,7 @@ const REFUSED: [&str; 12] = [
     "x-check-http",
     "x-check-tcp",
     "pre_start",
+    "x-schedule",
     "deploy.resources.reservations.generic_resources",
 ];
 
@@ -46,9 +47,9 @@ const IGNORED: [&str; 10] = [
     "x-unhealthy-action",
 ];
 
-/// The service whose network a service names, as in the file.
+/// The service whose network a service names, as in the file. A job is never a sidecar: `jobs` reports its key.
 pub(crate) fn named<'a>(service: &Item<'a>) -> Option<&'a str> {
-    let field = service.entry(KEY)?;
+    let field = service.entry(KEY).filter(|_| !jobs::is_job(service))?;
     let is_text = !field.is_list() && !field.is_map();
     is_text.then(|| field.text())??.strip_prefix("service:")
 }
@@ -140,7 +141,12 @@ pub(crate) fn join(
         }
     }
     // After an error, each further one would only follow from it.
-    if mains.is_empty() || project.log.has_error_in("services") {
+    let has_error = || {
+        ["services", "jobs"]
+            .iter()
+            .any(|key| project.log.has_error_in(key))
+    };
+    if mains.is_empty() || has_error() {
         return services;
     }
     let is_sidecar = |service: &Service| mains.contains_key(&service.spec.name);
@@ -158,7 +164,7 @@ pub(crate) fn join(
         }
         wait_for_tasks(&mut service.spec, &mains);
     }
-    if !project.log.has_error_in("services") {
+    if !has_error() {
         order::check_cycles(&services, project);
         validate(&services, items, project);
     }
