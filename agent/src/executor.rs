@@ -4,10 +4,14 @@
 //! connects it with the user's terminal. Each direction waits for its receiver: a program that does not read, or a user
 //! who does not, delays neither the other direction nor the session. [`crate::copier`] serves a copy of files on the
 //! same kind of connection.
+//!
+//! The client of `swarmlet run` is connected to the main process of its task instead. If the call ends before that process,
+//! the task is stopped.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use swarmlet_core::model::{Role, TaskId};
@@ -33,6 +37,9 @@ const MAX_COMMANDS: usize = 128;
 
 /// Maximum number of messages that wait for the manager.
 const WAITING: usize = 4;
+
+/// Attempts to stop the task of a client that has gone, and the pause between them. An engine restarts within minutes.
+const STOP_ATTEMPTS: (u32, Duration) = (120, Duration::from_secs(5));
 
 /// Answers requests to run commands. Clones are handles to the same executor.
 #[derive(Clone)]
@@ -90,7 +97,14 @@ impl Executor {
         let mut input = answer.into_inner();
         let first = input.message().await?.and_then(|first| first.kind);
         let (runtime, scope) = (&*self.runtime, &*self.scope);
+        let mut attached = None;
         let work = match first {
+            Some(v1::exec_input::Kind::Attach(request)) => {
+                let task = TaskId::parse(&request.task_id);
+                let task = task.map_err(|error| Status::invalid_argument(error.to_string()))?;
+                attached = Some((task.clone(), Duration::from_nanos(request.grace_ns)));
+                attach(runtime, task, &mut input, &output).boxed()
+            }
             Some(v1::exec_input::Kind::Start(start)) => {
                 run(runtime, scope, start, &mut input, &output).boxed()
             }
@@ -106,6 +120,9 @@ impl Executor {
             // Also notices the end of the connection while the program does not read its input.
             () = output.closed() => Err(Gone),
         };
+        if let Some((task, grace)) = attached.filter(|_| !matches!(ended, Ok(Kind::End(_)))) {
+            tokio::spawn(self.clone().stop(task, grace));
+        }
         if let Ok(end) = ended
             && output.send(message(end)).await.is_ok()
         {
@@ -115,6 +132,33 @@ impl Executor {
         }
         Ok(())
     }
+
+    /// Stops the container of a client that has gone. The worker then reports the end of its task.
+    async fn stop(self, task: TaskId, grace: Duration) {
+        for _ in 0..STOP_ATTEMPTS.0 {
+            let Err(error) = self.runtime.stop(&self.scope, &task, grace).await else {
+                return;
+            };
+            tracing::warn!(%task, %error, "cannot stop a task whose client has gone");
+            tokio::time::sleep(STOP_ATTEMPTS.1).await;
+        }
+    }
+}
+
+/// Waits for the start of a task, and returns the end of its main process for the client.
+async fn attach(
+    runtime: &dyn Runtime,
+    task: TaskId,
+    input: &mut (impl Stream<Item = Result<v1::ExecInput, Status>> + Unpin),
+    output: &mpsc::Sender<v1::ExecOutput>,
+) -> Result<Kind, Gone> {
+    let execution = match runtime.attach(&task).await {
+        Ok(execution) => execution,
+        Err(error) => return Ok(Kind::Failure(error.to_string())),
+    };
+    let started = message(Kind::Attached(v1::ExecAttached {}));
+    output.send(started).await.map_err(|_| Gone)?;
+    converse(execution, input, output).await
 }
 
 /// Runs a command and returns its end for the client.
@@ -128,10 +172,18 @@ async fn run(
     let Ok(task) = TaskId::parse(&start.target) else {
         return Ok(Kind::Failure(format!("invalid task {:?}", start.target)));
     };
-    let execution = match runtime.exec(scope, &task, command(start)).await {
-        Ok(execution) => execution,
-        Err(error) => return Ok(Kind::Failure(error.to_string())),
-    };
+    match runtime.exec(scope, &task, command(start)).await {
+        Ok(execution) => converse(execution, input, output).await,
+        Err(error) => Ok(Kind::Failure(error.to_string())),
+    }
+}
+
+/// Connects a process with its client until one of them ends.
+async fn converse(
+    execution: Execution,
+    input: &mut (impl Stream<Item = Result<v1::ExecInput, Status>> + Unpin),
+    output: &mpsc::Sender<v1::ExecOutput>,
+) -> Result<Kind, Gone> {
     let Execution {
         input: writer,
         output: written,

@@ -180,6 +180,10 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 commands::stack::exec(args, Prefer::Cluster, &target.connect().await?).await
             });
         }
+        Command::Run(args) => {
+            return one_thread()?
+                .block_on(async { commands::stack::run_once(args, &target.connect().await?).await });
+        }
         Command::Service(command) => {
             return one_thread()?.block_on(async {
                 commands::service::run(command, &target.connect().await?).await

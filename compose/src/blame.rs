@@ -39,6 +39,7 @@ const KEYS: &[(&str, Clear)] = &[
     ("ulimits", |spec| container(spec).engine.ulimits.clear()),
     ("logging", |spec| spec.task.log_driver = None),
     ("depends_on", |spec| spec.depends_on.clear()),
+    ("pre_start", |spec| spec.pre_start.clear()),
     ("restart", |spec| spec.task.restart = Default::default()),
     ("deploy.resources", |spec| {
         spec.task.resources = Default::default()

@@ -57,6 +57,7 @@ mod options;
 mod order;
 mod paths;
 mod ports;
+mod pre_start;
 mod project;
 mod service;
 mod settings;

@@ -12,14 +12,14 @@ use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
     blame, build, deploy, environment, extensions, files, health, jobs, mounts, networks, options,
-    order, ports, settings, sidecars, unsupported,
+    order, ports, pre_start, settings, sidecars, unsupported,
 };
 
 /// The label of a service with its image, as in Docker.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The keys that a service may have besides those of the table of settings, for the advice about a misspelt one.
-const KEYS: [&str; 46] = [
+const KEYS: [&str; 47] = [
     "cap_add",
     "cap_drop",
     "command",
@@ -51,6 +51,7 @@ const KEYS: [&str; 46] = [
     "pids_limit",
     "platform",
     "ports",
+    "pre_start",
     "profiles",
     "restart",
     "scale",
@@ -142,7 +143,7 @@ impl Draft<'_> {
             "attach" | "develop" => field.ignore("the key has no effect in a cluster"),
             "expose" => field.ignore("containers reach each other on every port without it"),
             // These are read together with other keys.
-            "build" | "pull_policy" => {}
+            "build" | "pull_policy" | "pre_start" => {}
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
             | "healthcheck" | "logging" | "volumes" | "volumes_from" => {}
             _ => {
@@ -199,6 +200,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         draft.container.image.clone_from(&build.image);
     }
     sidecars::check_keys(item);
+    draft.spec.pre_start = pre_start::read(item, &draft.container.image, project);
     networks::attach(item, &mut draft);
     ports::without_mapping(item, &mut draft.spec);
     draft.container.env = environment::read(item, project);
@@ -263,7 +265,7 @@ pub(crate) fn add_name(services: &mut [Service], service: &str, name: &str) {
 }
 
 /// A command as a list, or as a text that is split like in a shell. `None` without a value.
-fn command(field: &Item<'_>) -> Option<Vec<String>> {
+pub(crate) fn command(field: &Item<'_>) -> Option<Vec<String>> {
     if field.is_list() {
         return Some(field.texts());
     }
@@ -271,7 +273,7 @@ fn command(field: &Item<'_>) -> Option<Vec<String>> {
 }
 
 /// An empty entrypoint removes that of the image. As in Docker, the specification has one empty word for it.
-fn entrypoint(field: &Item<'_>) -> Vec<String> {
+pub(crate) fn entrypoint(field: &Item<'_>) -> Vec<String> {
     match command(field) {
         Some(words) if words.is_empty() => vec![String::new()],
         words => words.unwrap_or_default(),

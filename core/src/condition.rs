@@ -221,7 +221,10 @@ fn awaited(seen: &Seen<'_>) -> Option<String> {
     pending
         .find_map(|task| task.status.error.clone())
         .or_else(|| {
-            let all = seen.service.spec.depends_on.iter().map(ToString::to_string);
+            let spec = &seen.service.spec;
+            let steps = spec.pre_start.first();
+            let steps = steps.map(|_| "its pre_start steps must complete first".to_owned());
+            let all = spec.depends_on.iter().map(ToString::to_string).chain(steps);
             Some(all.collect::<Vec<_>>().join(", "))
         })
 }

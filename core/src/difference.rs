@@ -67,6 +67,9 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         task,
         ports,
         depends_on,
+        pre_start,
+        // Such a job is never changed.
+        one_off: _,
         // In the table of settings.
         triggers: _,
         lb: _,
@@ -91,6 +94,9 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         &new.depends_on,
         values::dependency,
     );
+    found.value("pre-start", pre_start, &new.pre_start, |steps| {
+        steps.first().and_then(hidden)
+    });
     found.map("label", labels, &new.labels, values::unless_secret);
     for setting in Setting::all() {
         if setting.get(old) != setting.get(new) {

@@ -16,6 +16,7 @@
 //!   them.
 //! - [`scheduler`] chooses a node for each task. Its `dependencies` holds back new specifications until other services
 //!   are ready.
+//! - [`one_off`] runs the `pre_start` steps of services, and derives the job of `swarmlet run`.
 //! - [`volumes`] decides where the data of a volume is.
 //! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
 //! - [`drain`] decides when a task may stop.
@@ -96,6 +97,7 @@ pub mod moment;
 pub mod networks;
 pub mod notices;
 pub mod notifications;
+pub mod one_off;
 pub mod operations;
 pub mod orchestrator;
 pub mod plan;

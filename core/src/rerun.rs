@@ -1,11 +1,13 @@
 //! Decides whether asking for the same specification again must run a service again.
 
 use crate::model::{Service, Task, TaskState};
+use crate::one_off::steps;
 use crate::restart_policy::is_over;
 use crate::state::State;
 
 /// Whether a task of the current specification has failed, and the restart policy has given its slot up. Nothing
-/// starts in such a slot until the tasks change, so a user who asks again gets a higher `force_update`.
+/// starts in such a slot until the tasks change, so a user who asks again gets a higher `force_update`. The same
+/// applies to a failed `pre_start` step.
 #[must_use]
 pub fn needs_another_run(state: &State, service: &Service) -> bool {
     let is_current = |task: &&Task| task.is_member() && !service.is_outdated(task);
@@ -18,7 +20,7 @@ pub fn needs_another_run(state: &State, service: &Service) -> bool {
             && slot.all(|other| other.status.state > TaskState::Complete)
     };
     let tasks = state.tasks_of(&service.id).filter(is_current);
-    tasks.filter(|task| !task.is_live()).any(is_given_up)
+    tasks.filter(|task| !task.is_live()).any(is_given_up) || steps::are_given_up(state, service)
 }
 
 #[cfg(test)]

@@ -97,6 +97,16 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::StepJob(_))),
     },
+    Feature {
+        name: "`pre_start`",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if !spec.pre_start.is_empty()),
+    },
+    Feature {
+        name: "`swarmlet run`",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if spec.one_off.is_some()),
+    },
     ORIGINS,
     // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.
     Feature {

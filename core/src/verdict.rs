@@ -20,11 +20,13 @@
 //! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
+//! | one of its `pre_start` steps fails | at once |
 //!
 //! Jobs, and services whose completion others wait for, converge once all their tasks have completed. A job with
 //! triggers converges at once.
 
 mod ports;
+mod steps;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -159,10 +161,8 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
     let status = service.update_status.as_ref();
     let is_earlier = |status: &UpdateStatus| Some(status.started_at) == goal.earlier_update;
     // A change of the number of tasks does not continue a paused update.
-    let aim = match status {
-        Some(status) if is_earlier(status) && status.is_paused() => Aim::Tasks,
-        _ => goal.aim,
-    };
+    let stays_paused = status.is_some_and(|status| is_earlier(status) && status.is_paused());
+    let aim = if stays_paused { Aim::Tasks } else { goal.aim };
     let case = Case {
         state,
         goal,
@@ -170,7 +170,8 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
         tally: Tally::of(state, service, aim),
     };
     let ended = status.filter(|status| !is_earlier(status));
-    let failure = ended.and_then(|status| update_failure(state, service, status, aim, now));
+    let failure = case.failed_step(service).filter(|_| !stays_paused);
+    let failure = failure.or_else(|| update_failure(state, service, ended?, aim, now));
     let failure = failure.or_else(|| case.failure());
     let mut report = Report {
         verdict: Verdict::Open,
@@ -326,6 +327,9 @@ impl Case<'_> {
             };
             if other.waiting && seen.insert(name) {
                 left.extend(&other.spec.depends_on);
+            }
+            if let Some(cause) = self.failed_step(other).filter(|_| other.waiting) {
+                return Some(waits(cause));
             }
             if other.waiting || other.is_updating() {
                 continue;

@@ -60,6 +60,10 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
             any(gate::control).with_state(views.clone()),
         )
         .route(
+            "/swarmlet.v1.OneOffs/CreateOneOff",
+            any(gate::control).with_state(views.clone()),
+        )
+        .route(
             "/swarmlet.v1.Builds/Run",
             any(gate::control).with_state(views.clone()),
         )

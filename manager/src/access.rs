@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 83] = [
+const RULES: [(&str, Callers); 84] = [
     (
         "/swarmlet.v1.BackupSchedules/ConfigureBackups",
         Callers::Managers,
@@ -119,6 +119,7 @@ const RULES: [(&str, Callers); 83] = [
     ),
     ("/swarmlet.v1.Notifications/SetNotifyUrl", Callers::Managers),
     ("/swarmlet.v1.Notifications/TestNotifier", Callers::Managers),
+    ("/swarmlet.v1.OneOffs/CreateOneOff", Callers::Managers),
     ("/swarmlet.v1.Peer/AddVoter", Callers::Managers),
     ("/swarmlet.v1.Peer/ReadVersion", Callers::Managers),
     ("/swarmlet.v1.Peer/RemoveVoter", Callers::Managers),

@@ -57,6 +57,7 @@ mod membership;
 mod node_report;
 mod notices;
 mod notifier;
+mod one_off;
 mod peer;
 mod propose;
 pub mod raft;

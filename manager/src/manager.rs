@@ -29,6 +29,7 @@ use swarmlet_proto::v1::images_server::ImagesServer;
 use swarmlet_proto::v1::logs_server::LogsServer;
 use swarmlet_proto::v1::notices_server::NoticesServer;
 use swarmlet_proto::v1::notifications_server::NotificationsServer;
+use swarmlet_proto::v1::one_offs_server::OneOffsServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
 use swarmlet_proto::v1::restores_server::RestoresServer;
 use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
@@ -55,6 +56,7 @@ use crate::leader::volatile::VolatileState;
 use crate::logs::{LogsService, MAX_MESSAGE_BYTES};
 use crate::notices::NoticesService;
 use crate::notifier::{self, NotificationsService};
+use crate::one_off::OneOffsService;
 use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
@@ -300,6 +302,7 @@ impl Manager {
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
+            .add_service(self.one_offs_server())
             .add_service(ExecServer::new(inner.exec.clone()))
             .add_service(BulkServer::new(inner.bulk.clone()))
             .add_service(VolumeDataServer::new(inner.volumes.clone()))
@@ -333,6 +336,7 @@ impl Manager {
             )))
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
+            .add_service(self.one_offs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))
             .add_service(BuildsServer::new(BuildService {
                 raft: self.inner.raft.clone(),
@@ -429,6 +433,14 @@ impl Manager {
     /// The notifications, the same on the cluster port and on the local socket.
     fn notifications_server(&self) -> NotificationsServer<NotificationsService> {
         NotificationsServer::new(NotificationsService {
+            raft: self.inner.raft.clone(),
+            features: self.inner.features,
+        })
+    }
+
+    /// The jobs of `swarmlet run`, the same on the cluster port and on the local socket.
+    fn one_offs_server(&self) -> OneOffsServer<OneOffsService> {
+        OneOffsServer::new(OneOffsService {
             raft: self.inner.raft.clone(),
             features: self.inner.features,
         })

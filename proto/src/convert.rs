@@ -23,6 +23,7 @@ mod lenient;
 mod network;
 mod node;
 mod notifier;
+mod one_off;
 mod operation;
 mod placement;
 mod ports;

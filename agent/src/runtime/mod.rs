@@ -248,6 +248,13 @@ pub trait Runtime: Send + Sync {
         task: &'a TaskId,
         command: ExecCommand,
     ) -> BoxFuture<'a, Result<Execution, RuntimeError>>;
+
+    /// Waits for the start of a task that [needs a client](swarmlet_core::model::TaskSpec::needs_client), and returns its
+    /// main process with all its output. Such a task starts only while this call waits.
+    fn attach<'a>(&'a self, _task: &'a TaskId) -> BoxFuture<'a, Result<Execution, RuntimeError>> {
+        let refusal = RuntimeError::Refused(NO_CLIENTS.to_owned());
+        Box::pin(std::future::ready(Err(refusal)))
+    }
 }
 
 /// Identifies the agent that owns a container, because several agents may share one engine.
@@ -443,6 +450,9 @@ pub enum OpenError {
     #[error("cannot find the path of this program")]
     OwnPath(#[from] std::io::Error),
 }
+
+/// Why a runtime without [`Runtime::attach`] refuses a task that needs a client.
+const NO_CLIENTS: &str = "the process runtime does not support `swarmlet run`: use `swarmlet exec`";
 
 /// Time limit for the engine's answer to one question.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);

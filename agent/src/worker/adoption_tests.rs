@@ -30,6 +30,33 @@ async fn running_containers_are_adopted_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_that_needs_a_client_is_stopped_after_a_restart() {
+    use swarmlet_core::model::{OneOff, RestartCondition};
+
+    let runtime = FakeRuntime::new();
+    let mut setup = worker(&runtime);
+    let mut attached = desired(1, TaskState::Running);
+    attached.spec.restart.condition = Some(RestartCondition::None);
+    let labels = &mut attached.spec.containers[0].labels;
+    labels.insert(OneOff::LABEL.to_owned(), OneOff::RUN.to_owned());
+    setup
+        .assign(&[attached, desired(2, TaskState::Running)])
+        .await;
+    setup.reaches(1, TaskState::Running).await;
+    setup.reaches(2, TaskState::Running).await;
+    tokio::time::sleep(RELIST * 2).await;
+    assert_eq!(runtime.running(), ids(&[1, 2]));
+    let (store, dir) = setup.end().await;
+
+    let mut setup = restart(&runtime, store);
+    setup._dir = dir;
+    let is_stopped = |runtime: &FakeRuntime| runtime.running() == ids(&[2]);
+    setup.until("stopped", is_stopped).await;
+    tokio::time::sleep(RELIST * 2).await;
+    assert_eq!(runtime.running(), ids(&[2]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn tasks_get_the_new_address_of_their_host_one_after_the_other() {
     let runtime = FakeRuntime::new();
     let mut setup = worker(&runtime);

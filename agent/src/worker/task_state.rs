@@ -229,6 +229,9 @@ impl Entry {
         }
         let desired = self.task.as_ref()?.desired;
         match self.container.as_ref().map(|container| &container.state) {
+            Some(ContainerState::Running(_) | ContainerState::Paused) if self.has_lost_client() => {
+                return Some(Step::Stop);
+            }
             // A sidecar has not started yet.
             Some(ContainerState::Running(_))
                 if self.group.can_continue && self.former.is_none() => {}
@@ -250,6 +253,12 @@ impl Entry {
             TaskState::Ready | TaskState::Running | TaskState::Complete => Some(Step::Prepare),
             _ => None,
         }
+    }
+
+    /// Whether this is a task of `swarmlet run` that an earlier agent has prepared. Its client was connected to that agent.
+    fn has_lost_client(&self) -> bool {
+        let task = self.task.as_ref();
+        !self.prepared && task.is_some_and(|task| task.spec.needs_client())
     }
 
     /// Whether a running step is no longer needed and may be cancelled. Only a pull may be cancelled, because the

@@ -84,6 +84,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("stack rm", "shop"),
     ("task logs", "--tail 20 x3kq7m2ap9zd"),
     ("exec", "-it web.1 sh"),
+    ("run", "-it web sh"),
     ("cp", "web:/etc/nginx/nginx.conf ."),
     ("completion", "bash"),
     ("lb", "--config lb.toml"),

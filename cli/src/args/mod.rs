@@ -26,6 +26,7 @@ mod printed;
 #[cfg(target_os = "linux")]
 mod reference;
 mod remote;
+mod run;
 mod service;
 mod settings;
 mod stack;
@@ -67,6 +68,7 @@ pub(crate) use node::{
 pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
+pub(crate) use run::RunArgs;
 pub(crate) use service::{
     CreateArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs,
     ServicePsArgs, ServiceRmArgs, ServiceRunsArgs,
@@ -228,6 +230,13 @@ pub(crate) enum Command {
     /// With a terminal (-it), ctrl-c goes to the command. Without one, it ends only this client: the
     /// command gets the end of its input, and continues to run in the container, as in Docker.
     Exec(ExecArgs),
+    /// Run a command once, in a new task with the image, networks, secrets and volumes of a service
+    ///
+    /// The task gets no traffic. It is stopped and removed when the command or this client ends. The
+    /// exit code is that of the command, or 1 if it cannot be started.
+    ///
+    /// While a task writes to one of the volumes, COMMAND is required.
+    Run(RunArgs),
     /// Copy files between this computer and the container of a task, on any node
     ///
     /// The rules are those of `docker cp`. The image needs no shell and no tar. If no task of the

@@ -17,7 +17,7 @@ const INTRODUCTION: &str = "\
 
 `swarmlet COMMAND --help` also has an example, and explains the arguments and each value of a flag.
 
-The exit code is 0 for success, 1 for an error and 2 for an invalid command line. `--dry-run` and `exec` have their own.
+The exit code is 0 for success, 1 for an error and 2 for an invalid command line. `--dry-run`, `exec` and `run` have their own.
 
 ## Global flags
 ";

@@ -33,43 +33,85 @@ const BROKEN_PIPE: u8 = 128 + 13;
 /// # Errors
 /// An error for the user. The failure of the command itself is an exit code.
 pub(crate) async fn run(args: ExecArgs, client: &Client) -> Result<ExitCode> {
-    let raw = args.tty && args.interactive;
-    if raw && !terminal::is_input() {
-        bail!("the input device is not a TTY: leave out --tty (-t)");
-    }
-    let (tty, interactive) = (args.tty, args.interactive);
-    let (input, mut messages) = mpsc::channel(WAITING);
-    // The queue is empty, so this does not wait.
-    input.send(message(Input::Start(start(args)?))).await?;
-    let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
-    let mut output = call(client.exec().run(messages)).await?;
-    if interactive {
-        let input = input.clone();
-        // A thread, because nothing can interrupt a read: it ends with the process.
-        std::thread::spawn(move || read_input(&input, !tty));
-    }
-    if !raw {
-        return tokio::select! {
-            code = show(&mut output, tty) => code,
-            error = follow_size(&input), if tty => Err(error),
-        };
-    }
-    let mut mode = RawMode::enter().context("cannot use the terminal")?;
-    tokio::select! {
-        code = show(&mut output, tty) => code,
-        error = follow_size(&input) => Err(error),
-        code = mode.ended() => Ok(ExitCode::from(code)),
+    let wiring = Wiring {
+        interactive: args.interactive,
+        tty: args.tty,
+    };
+    wiring.check()?;
+    let session = Session::open(Input::Start(start(args)?), client).await?;
+    session.converse(wiring).await
+}
+
+/// What a command gets from this process, besides its output.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wiring {
+    pub(super) interactive: bool,
+    pub(super) tty: bool,
+}
+
+impl Wiring {
+    /// Refuses a terminal whose keys cannot be read.
+    pub(super) fn check(self) -> Result<()> {
+        if self.tty && self.interactive && !terminal::is_input() {
+            bail!("the input device is not a TTY: leave out --tty (-t)");
+        }
+        Ok(())
     }
 }
 
-fn start(args: ExecArgs) -> Result<v1::ExecStart> {
+/// The connection to a command.
+pub(super) struct Session {
+    input: mpsc::Sender<v1::ExecInput>,
+    pub(super) output: Streaming<v1::ExecOutput>,
+}
+
+impl Session {
+    /// Sends the first message, and waits until the node has connected.
+    pub(super) async fn open(first: Input, client: &Client) -> Result<Self> {
+        let (input, mut messages) = mpsc::channel(WAITING);
+        // The queue is empty, so this does not wait.
+        input.send(message(first)).await?;
+        let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
+        let output = call(client.exec().run(messages)).await?;
+        Ok(Self { input, output })
+    }
+
+    /// Connects the command with this process, and returns its exit code.
+    pub(super) async fn converse(self, Wiring { interactive, tty }: Wiring) -> Result<ExitCode> {
+        let Self { input, mut output } = self;
+        if interactive {
+            let input = input.clone();
+            // A thread, because nothing can interrupt a read: it ends with the process.
+            std::thread::spawn(move || read_input(&input, !tty));
+        }
+        if !(tty && interactive) {
+            return tokio::select! {
+                code = show(&mut output, tty) => code,
+                error = follow_size(&input), if tty => Err(error),
+            };
+        }
+        let mut mode = RawMode::enter().context("cannot use the terminal")?;
+        tokio::select! {
+            code = show(&mut output, tty) => code,
+            error = follow_size(&input) => Err(error),
+            code = mode.ended() => Ok(ExitCode::from(code)),
+        }
+    }
+}
+
+/// The values of `--env`. A bare name takes its value from this process, and is left out if it has none.
+pub(super) fn variables(given: &[String]) -> Result<Vec<String>> {
     let lookup = |name: &str| std::env::var(name).ok();
-    let env = args.env.iter().map(|text| env_variable(text, lookup));
+    let env = given.iter().map(|text| env_variable(text, lookup));
     let env: Vec<Option<String>> = env.collect::<Result<_, _>>().map_err(anyhow::Error::msg)?;
+    Ok(env.into_iter().flatten().collect())
+}
+
+fn start(args: ExecArgs) -> Result<v1::ExecStart> {
     Ok(v1::ExecStart {
         target: args.target,
         command: args.command,
-        env: env.into_iter().flatten().collect(),
+        env: variables(&args.env)?,
         user: args.user,
         workdir: args.workdir,
         privileged: args.privileged,
@@ -144,7 +186,7 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             Some(Output::End(end)) => return Ok(exit_code(&end)),
             Some(Output::Failure(reason)) => return Err(ClientError::Refused(reason).into()),
             // A newer daemon may send messages that this version does not know.
-            Some(Output::Ticket(_) | Output::Path(_)) | None => Ok(()),
+            Some(Output::Ticket(_) | Output::Path(_) | Output::Attached(_)) | None => Ok(()),
         };
         match written {
             // The reader of the output has gone (`… | head -1`).

@@ -31,6 +31,7 @@ mod plan;
 mod rebalance;
 mod registry_auth;
 pub(crate) mod role;
+pub(crate) mod run;
 pub(crate) mod service;
 pub(crate) mod stack;
 mod tasks;

@@ -14,8 +14,8 @@ use swarmlet_core::model::Service;
 
 use super::{deploy, exec, logs, service};
 use crate::args::{
-    ExecArgs, Filter, ServiceLsArgs, ServicePsArgs, StackCommand, StackLsArgs, StackPsArgs,
-    StackServicesArgs,
+    ExecArgs, Filter, RunArgs, ServiceLsArgs, ServicePsArgs, StackCommand, StackLsArgs,
+    StackPsArgs, StackServicesArgs,
 };
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
@@ -81,6 +81,15 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
 pub(crate) async fn exec(mut args: ExecArgs, prefer: Prefer, client: &Client) -> Result<ExitCode> {
     args.target = name::target(args.target, prefer, client).await;
     exec::run(args, client).await
+}
+
+/// Runs a one-time task of a service that may have its name from the Compose file in this directory.
+///
+/// # Errors
+/// As [`super::run::run`].
+pub(crate) async fn run_once(mut args: RunArgs, client: &Client) -> Result<ExitCode> {
+    args.service = name::target(args.service, Prefer::Cluster, client).await;
+    super::run::run(args, client).await
 }
 
 /// What decides the names of a stack's volumes.

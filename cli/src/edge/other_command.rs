@@ -3,7 +3,7 @@
 /// Docker's commands that swarmlet does not have: their group (empty for `docker COMMAND`), their names, and what to do
 /// instead. `{command}` is the name.
 const INSTEAD: &[(&str, &[&str], &str)] = &[
-    ("", &["create", "run"], "use `swarmlet service create`"),
+    ("", &["create"], "use `swarmlet service create`"),
     (
         "",
         &["kill", "start", "stop"],
@@ -117,7 +117,7 @@ const OF_HOSTS: [&str; 7] = [
 ];
 
 /// What to do instead of a command that its group does not have. The group of `swarmlet volume create` is `volume`, the
-/// group of `swarmlet run` is empty.
+/// group of `swarmlet kill` is empty.
 pub(super) fn instead(group: &str, name: &str) -> Option<String> {
     if group.is_empty() && OF_HOSTS.contains(&name) {
         return Some(

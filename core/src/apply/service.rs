@@ -39,7 +39,7 @@ pub(super) fn create(
     fill_ports(state, id, &mut spec.ports, &[])?;
     file::resolve(state, &mut spec)?;
     let addresses = network::addresses(state, &spec, &[])?;
-    let waiting = !spec.depends_on.is_empty();
+    let waiting = spec.has_prerequisites();
     let runs = job_run::initial(&spec, change);
     let service = Service {
         id: id.clone(),
@@ -96,7 +96,15 @@ pub(super) fn remove(state: &mut State, change: Change, id: &ServiceId) -> Outco
     service.removing = true;
     service.version = change.index;
     service.updated_at = change.at;
-    Ok(vec![Changed::Service(id.clone())])
+    // Its one-off jobs go in the same entry, so that the client can remove its secrets next.
+    let is_its = |job: &&Service| job.spec.one_off.as_ref().is_some_and(|it| it.parent == *id);
+    let jobs = state.services().filter(is_its);
+    let jobs: Vec<ServiceId> = jobs.map(|job| job.id.clone()).collect();
+    let mut changed = vec![Changed::Service(id.clone())];
+    for job in &jobs {
+        changed.extend(remove(state, change, job)?);
+    }
+    Ok(changed)
 }
 
 pub(super) fn delete(state: &mut State, id: &ServiceId) -> Outcome {

@@ -73,7 +73,7 @@ fn change_spec(
     let alike = are_one_version(state, &service.spec, &spec);
     // New credentials alone do not start another run of a job.
     let same_run = alike && service.spec.mode.is_job();
-    let remade = !same_run && remakes(state, &service.spec, &spec);
+    let remade = !same_run && is_new_version(state, &service.spec, &spec);
     if service.spec == spec && resumed.is_none() {
         return Ok(Vec::new());
     }
@@ -101,7 +101,7 @@ fn change_spec(
     service.version = change.index;
     service.updated_at = change.at;
     if remade || waits_again {
-        service.waiting = !service.spec.depends_on.is_empty();
+        service.waiting = service.spec.has_prerequisites();
     }
     if remade {
         service.spec_version = change.index;
@@ -179,6 +179,12 @@ fn are_one_version(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> boo
         ..other.clone()
     };
     one.in_effect() == alike.in_effect()
+}
+
+/// Other `pre_start` steps make a version too, so that they run. Tasks that are equal to it stay.
+fn is_new_version(state: &State, before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let has_other_steps = !after.pre_start.is_empty() && after.pre_start != before.pre_start;
+    has_other_steps || remakes(state, before, after)
 }
 
 /// Whether tasks of the first specification must be replaced if the second one takes its place.

@@ -62,6 +62,9 @@ fn reason(before: &Service, after: &Service) -> String {
     let text = match (before.rebalance, after.rebalance) {
         (None, Some(_)) => "rebalance started",
         (Some(_), None) => "rebalance ended",
+        _ if before.waiting && !after.waiting && !after.spec.pre_start.is_empty() => {
+            "it no longer waits for its pre_start steps"
+        }
         _ if before.waiting && !after.waiting => "the services that it depends on are ready",
         _ => "",
     };

@@ -34,6 +34,7 @@ mod network;
 mod node;
 mod normal;
 mod notifier;
+mod one_off;
 mod one_writer;
 mod operation;
 mod origins;
@@ -106,6 +107,7 @@ pub use node::{
     NodeStatus, Platform, PortProblem, Role, RuntimeKind, go_architecture,
 };
 pub use notifier::{Incident, Notifier};
+pub use one_off::{OneOff, OneOffCommand};
 pub use operation::{Operation, OperationAction, OperationKind, OperationPhase, OperationStep};
 pub use origins::{NAMESPACE_LABEL, Origins, is_of};
 pub use own_ports::{OwnPorts, PublishedPort};

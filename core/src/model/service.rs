@@ -13,6 +13,7 @@ use super::id::{FileId, ServiceId};
 use super::job_run::JobRuns;
 use super::mode::ServiceMode;
 use super::network::ServiceAddress;
+use super::one_off::{OneOff, OneOffCommand};
 use super::origins::Origins;
 use super::ports::PortSpec;
 use super::settings::{LbConfig, Triggers, UpdateConfig};
@@ -57,7 +58,7 @@ pub struct Service {
     /// Its addresses for containers, one for each of its networks. Empty with [`EndpointMode::Dnsrr`](super::EndpointMode::Dnsrr).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<ServiceAddress>,
-    /// Whether tasks of the current specification wait until the services that it depends on are ready.
+    /// Whether tasks of the current specification wait for the services that it depends on, or for its `pre_start` steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waiting: bool,
     /// Whether the service is being removed: its tasks stop, and it is deleted after the last one.
@@ -121,6 +122,12 @@ pub struct ServiceSpec {
     /// The services that must be ready before tasks of this specification start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<Dependency>,
+    /// Commands that must complete, in this order, before tasks of this specification start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_start: Vec<OneOffCommand>,
+    /// Present if this is a job that runs one command for another service. Only the leader sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub one_off: Option<OneOff>,
     /// How connections are balanced.
     #[serde(flatten)]
     pub lb: LbConfig,

@@ -52,6 +52,13 @@ impl Placeholder {
         }
     }
 
+    /// The text between its braces.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        let found = Self::NAMES.into_iter().find(|(_, one)| *one == self);
+        found.map_or("", |(name, _)| name)
+    }
+
     const NAMES: [(&str, Self); 7] = [
         (".Service.ID", Self::ServiceId),
         (".Service.Name", Self::ServiceName),

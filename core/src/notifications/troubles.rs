@@ -66,12 +66,13 @@ pub(super) fn find(
     let mut deployments: Vec<&Deployment> = state.deployments().collect();
     deployments.sort_by_key(|deployment| deployment.number);
     let events = events.iter().filter(|event| event.at >= since);
+    let services = state.services().filter(|it| it.spec.one_off.is_none());
     let all = state
         .nodes()
         .filter_map(node)
         .chain(deployments.iter().filter_map(|it| deployment(it, since)))
         .chain(events.filter_map(|event| update(state, event)))
-        .chain(state.services().filter_map(|it| service(state, it, now)))
+        .chain(services.filter_map(|it| service(state, it, now)))
         .chain(state.nodes().filter_map(node_certificate))
         .chain(names(state));
     let latest: BTreeMap<_, _> = all.map(|it| ((it.kind, it.subject.clone()), it)).collect();

@@ -49,6 +49,7 @@ use crate::endpoints;
 use crate::model::{
     Node, NodeId, NodeState, Service, ServiceMode, Task, TaskState, TaskStatus, Timestamp,
 };
+use crate::one_off;
 use crate::random::Random;
 use crate::scheduler::{dependencies, displacement, is_awaited};
 use crate::state::State;
@@ -80,6 +81,13 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
         if service.removing {
             reap::service(&mut pass, service);
             continue;
+        }
+        if let Some(command) = one_off::clean_up(state, service, now) {
+            pass.decisions.push(command.into());
+            continue;
+        }
+        if let Some(command) = dependencies::run_steps(state, service, &mut pass.random) {
+            pass.decisions.push(command.into());
         }
         if let Some(command) = dependencies::advance(state, service) {
             pass.decisions.push(command.into());

@@ -56,7 +56,7 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
             steps.push(step(Action::Remove, Object::File(kind, name.clone())));
         }
     }
-    for service in after.services() {
+    for service in after.services().filter(|it| it.spec.one_off.is_none()) {
         let object = Object::Service(service.spec.name.clone());
         steps.push(match before.service(&service.id) {
             None => step(Action::Create, object),
@@ -78,6 +78,7 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
 pub(super) fn tasks(before: &State, after: &Projection) -> Vec<Step> {
     let mut steps = Vec::new();
     let services = after.state.services().filter(|service| !service.removing);
+    let services = services.filter(|service| service.spec.one_off.is_none());
     let mut services: Vec<&Service> = services.collect();
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     for service in services {

@@ -25,7 +25,7 @@ pub(super) fn between(before: &State, after: &State) -> Vec<String> {
             lines.push(format!("remove {kind} {name}"));
         }
     }
-    let services = after.services();
+    let services = after.services().filter(|it| it.spec.one_off.is_none());
     lines.extend(services.filter_map(|new| service(before.service(&new.id), new)));
     for volume in after.volumes() {
         if before.volume(&volume.name).is_none() {

@@ -172,7 +172,8 @@ fn services(
 }
 
 fn kept(state: &State) -> impl Iterator<Item = &Service> {
-    state.services().filter(|service| !service.removing)
+    let services = state.services();
+    services.filter(|service| !service.removing && service.spec.one_off.is_none())
 }
 
 fn with_versions(saved: &ServiceSpec, versions: &Versions) -> ServiceSpec {

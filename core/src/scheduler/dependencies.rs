@@ -6,6 +6,8 @@
 //!
 //! A new service waits too, and so does a paused update that is continued. A rollback does not wait.
 //!
+//! The `pre_start` steps of a service run during the same wait, once its dependencies are ready (`core::one_off`).
+//!
 //! # Failures
 //!
 //! | event | effect |
@@ -22,15 +24,28 @@ use std::collections::BTreeSet;
 use super::eligible::wanted;
 use crate::command::Command;
 use crate::model::{Condition, Dependency, Service, ServiceId, Task, TaskState};
+use crate::one_off::steps;
+use crate::random::Random;
 use crate::restart_policy::is_over;
 use crate::state::State;
 
-/// Ends the wait of a service whose dependencies are all ready.
+/// Ends the wait of a service whose dependencies are all ready, and whose steps have completed.
 pub(crate) fn advance(state: &State, service: &Service) -> Option<Command> {
     (service.waiting && missing(state, service).is_none()).then(|| Command::EndWait {
         id: service.id.clone(),
         expected: service.spec_version,
     })
+}
+
+/// Starts the next `pre_start` step of a service whose dependencies are all ready, or ends the update of a failed step.
+pub(crate) fn run_steps(state: &State, service: &Service, random: &mut Random) -> Option<Command> {
+    if !service.waiting || service.spec.pre_start.is_empty() {
+        return None;
+    }
+    match steps::give_up(state, service) {
+        None if unready(state, service).is_none() => steps::start_next(state, service, random),
+        command => command,
+    }
 }
 
 /// Why the [first](is_first) tasks of a service must stay pending although a node could run them. This is the same for
@@ -56,8 +71,13 @@ pub(crate) fn is_first(state: &State, task: &Task) -> bool {
     !others.any(|other| other.id != task.id && (!is_job || other.spec_version == task.spec_version))
 }
 
-/// Why the service must wait; `None` if all its dependencies are ready.
+/// Why the service must wait.
 fn missing(state: &State, service: &Service) -> Option<String> {
+    unready(state, service).or_else(|| steps::missing(state, service))
+}
+
+/// `None` if all dependencies of the service are ready.
+fn unready(state: &State, service: &Service) -> Option<String> {
     let mut dependencies = service.spec.depends_on.iter();
     dependencies.find_map(|dependency| check(state, dependency).err())
 }

@@ -56,9 +56,10 @@ impl State {
         self.staged.values().map(AsRef::as_ref)
     }
 
-    /// The services of a stack, without those that are being removed.
+    /// The services of a stack, without those that are being removed, and without one-off jobs.
     pub fn services_of(&self, stack: &str) -> impl Iterator<Item = &Service> {
         self.services()
+            .filter(|service| service.spec.one_off.is_none())
             .filter(move |service| !service.removing && is_of(&service.spec.labels, stack))
     }
 }

@@ -8,6 +8,7 @@ use crate::model::{
     Condition, Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task,
     TaskState, TaskStatus, Timestamp, UpdateState,
 };
+use crate::one_off::steps::{self, Pending};
 use crate::restart_policy::is_over;
 use crate::state::State;
 use crate::{orchestrator, scheduler};
@@ -164,7 +165,6 @@ impl<'a> Tally<'a> {
                 .or_else(|| task.closed_ports(now).first().map(ToString::to_string)),
         });
         let slots = slots.filter(|slot| self.total <= MAX_SLOTS || slot.error.is_some());
-        let waits = service.spec.depends_on.iter().filter(|_| service.waiting);
         let status = service.update_status.as_ref();
         let rollback = status.filter(|status| status.state == UpdateState::RollbackStarted);
         Progress {
@@ -176,7 +176,7 @@ impl<'a> Tally<'a> {
             },
             relieving: self.count(|task| !self.runs(task) && serving.contains(&task.slot)),
             slots: slots.take(MAX_SLOTS).collect(),
-            waits_for: waits.map(|other| other.service.clone()).collect(),
+            waits_for: self.waits_for(),
             rolling_back: rollback
                 .filter(|_| self.aim != Aim::Tasks)
                 .map(|status| status.message.clone()),
@@ -185,6 +185,17 @@ impl<'a> Tally<'a> {
             job: self.job,
             watching: None,
         }
+    }
+
+    fn waits_for(&self) -> Vec<String> {
+        let service = self.service;
+        if let Some(Pending::Running(job) | Pending::Behind(job)) =
+            steps::pending(self.state, service)
+        {
+            return vec![job.spec.name.clone()];
+        }
+        let waits = service.spec.depends_on.iter().filter(|_| service.waiting);
+        waits.map(|other| other.service.clone()).collect()
     }
 
     fn count(&self, counts: impl Fn(&Task) -> bool) -> usize {

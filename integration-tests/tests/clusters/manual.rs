@@ -71,6 +71,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("waits for the night: `stacks::nightly_dump` runs its example every minute"),
     ),
     (
+        "docs/one-time-commands.md",
+        DoesNotRun("needs an application with migrations: `swarm::one_off` runs steps and commands"),
+    ),
+    (
         "docs/volume-backups.md",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
     ),

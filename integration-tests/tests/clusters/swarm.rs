@@ -13,6 +13,7 @@ mod leave;
 mod logs;
 mod managers;
 mod mistakes;
+mod one_off;
 mod options;
 mod ports;
 mod secrets;

@@ -288,10 +288,11 @@ impl Control for ControlService {
         Ok(Response::new(v1::ListServicesResponse {
             version: state.version().0,
             // A service that is being removed is not listed. Its remaining tasks are still listed on their nodes.
+            // One-off jobs are not listed either: `stack deploy --prune` of any client would remove them.
             services: match &request.get_ref().name {
                 None => state
                     .services()
-                    .filter(|service| !service.removing)
+                    .filter(|service| !service.removing && service.spec.one_off.is_none())
                     .map(services::shown)
                     .collect(),
                 Some(name) => vec![services::shown(resolve::service(&state, name)?)],

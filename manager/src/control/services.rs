@@ -70,6 +70,12 @@ pub(super) fn validated(
     before: Option<&ServiceSpec>,
     mut spec: ServiceSpec,
 ) -> Result<ServiceSpec, Status> {
+    if spec.one_off.is_some() || before.is_some_and(|before| before.one_off.is_some()) {
+        return Err(Status::invalid_argument(format!(
+            "{} is a one-time command of another service, and cannot be changed: change that service",
+            spec.name
+        )));
+    }
     schema::drop_early_origins(state, &mut spec);
     schema::drop_early_local_paths(state, before, &mut spec);
     let size = v1::ServiceSpec::from(&spec).encoded_len();

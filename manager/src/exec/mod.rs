@@ -182,6 +182,11 @@ impl Exec for ExecService {
             Some(exec_input::Kind::Copy(name)) => {
                 (target::choose_for_copy(&state, name, &self.node)?, name)
             }
+            Some(exec_input::Kind::Attach(attach)) => {
+                let chosen = target::choose_for_attach(&state, &attach.task_id)?;
+                attach.grace_ns = target::grace_ns(chosen.task);
+                (chosen, &mut attach.task_id)
+            }
             _ => {
                 return Err(Status::invalid_argument(
                     "the first message must start a command",

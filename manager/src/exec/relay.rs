@@ -35,6 +35,7 @@ impl Relay {
         } = self;
         let consequence = match start.kind {
             Some(exec_input::Kind::Copy(_)) => "the copy is incomplete",
+            Some(exec_input::Kind::Attach(_)) => "the command is stopped, unless it has ended",
             _ => "the command may still run",
         };
         let to_agent = async {

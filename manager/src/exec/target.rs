@@ -1,7 +1,7 @@
 //! Finds the task that a user names for a command.
 
 use swarmlet_core::exec::{self, Chosen};
-use swarmlet_core::model::{NodeId, Task, TaskId};
+use swarmlet_core::model::{ContainerSpec, NodeId, Task, TaskId, TaskState};
 use swarmlet_core::state::State;
 use tonic::{Code, Status};
 
@@ -37,6 +37,35 @@ pub(super) fn choose_for_copy<'a>(
         )));
     }
     Ok(chosen)
+}
+
+/// Finds the task of `swarmlet run`, which waits for its client.
+pub(super) fn choose_for_attach<'a>(state: &'a State, id: &str) -> Result<Chosen<'a>, Status> {
+    let task = resolve::task(state, id)?;
+    let node = task.node.as_ref().and_then(|node| state.node(node));
+    let waits = task.spec.needs_client() && task.status.state < TaskState::Running;
+    let Some(node) = node.filter(|_| waits) else {
+        let reason = task.status.error.as_deref();
+        return Err(Status::failed_precondition(format!(
+            "task {} cannot start: {}",
+            task.name(),
+            reason.unwrap_or("it does not wait for a client")
+        )));
+    };
+    Ok(Chosen {
+        task,
+        node,
+        candidates: 1,
+    })
+}
+
+/// How long the container of a task may take to stop.
+pub(super) fn grace_ns(task: &Task) -> u64 {
+    let container = task.spec.container();
+    let grace = container.map_or(ContainerSpec::DEFAULT_STOP_GRACE_PERIOD, |container| {
+        container.settings.stop_grace_period()
+    });
+    u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn named<'a>(state: &'a State, text: &str) -> Result<Vec<&'a Task>, Status> {

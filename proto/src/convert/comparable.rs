@@ -20,6 +20,11 @@ const LATER: &[(u32, &Path)] = &[
     // `origins` of a service's `spec` and `previous_spec`.
     (2, &[4, 5, 15]),
     (2, &[4, 8, 15]),
+    // `pre_start` and `one_off` in the same places.
+    (2, &[4, 5, 320]),
+    (2, &[4, 8, 320]),
+    (2, &[4, 5, 321]),
+    (2, &[4, 8, 321]),
     // `defaults` of a service's `spec` and `previous_spec`, of tasks, and of the specifications that tasks share.
     (2, &[4, 5, 8, 200]),
     (2, &[4, 8, 8, 200]),

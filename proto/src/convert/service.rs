@@ -42,6 +42,8 @@ record!(ServiceSpec {
     update,
     rollback,
     depends_on,
+    pre_start,
+    one_off,
     docker_form,
     origins
 });

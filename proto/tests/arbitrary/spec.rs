@@ -1,7 +1,7 @@
 //! Random specifications of services and their tasks. The large ones are boxed, because those of a whole snapshot
 //! would overflow the stack of a test.
 
-use swarmlet_core::model::{LocalKind as Kind, LocalPath};
+use swarmlet_core::model::{LocalKind as Kind, LocalPath, OneOff, OneOffCommand};
 
 use super::*;
 
@@ -189,7 +189,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
         labels(),
         (service_mode(), lifecycle::autoscale(), group::<Triggers>()),
         task_spec(),
-        (vec(port_spec(), 0..3), vec(dependency(), 0..3)),
+        (vec(port_spec(), 0..3), vec(dependency(), 0..3), one_offs()),
         group::<LbConfig>(),
         group::<UpdateConfig>(),
         group::<UpdateConfig>(),
@@ -200,7 +200,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                 labels,
                 (mode, autoscale, triggers),
                 task,
-                (ports, depends_on),
+                (ports, depends_on, (pre_start, one_off)),
                 lb,
                 update,
                 rollback,
@@ -216,6 +216,8 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     update,
                     rollback,
                     depends_on,
+                    pre_start,
+                    one_off,
                     docker_form,
                     origins,
                     autoscale,
@@ -228,6 +230,28 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
 fn origins() -> impl Strategy<Value = Origins> {
     (btree_map(text(), any::<u64>(), 0..3), vec(text(), 0..3))
         .prop_map(|(by_hand, from_file)| Origins { by_hand, from_file })
+}
+
+fn one_offs() -> BoxedStrategy<(Vec<OneOffCommand>, Option<OneOff>)> {
+    let (words, word) = (|| vec(text(), 0..3), || proptest::option::of(text()));
+    let texts = ((words(), words(), words()), (word(), word(), word()));
+    let command = (texts, any::<Option<bool>>()).prop_map(
+        |(((entrypoint, args, env), (image, user, workdir)), privileged)| OneOffCommand {
+            image,
+            entrypoint,
+            args,
+            env,
+            user,
+            workdir,
+            privileged,
+        },
+    );
+    let mark = any::<(u128, u64, Option<u32>)>().prop_map(|(parent, version, step)| OneOff {
+        parent: ServiceId::from_random(parent),
+        version: Version(version),
+        step,
+    });
+    (vec(command, 0..3), proptest::option::of(mark)).boxed()
 }
 
 fn dependency() -> impl Strategy<Value = Dependency> {

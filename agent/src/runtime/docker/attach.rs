@@ -1,4 +1,4 @@
-//! Starts a created command in the engine, and takes over the connection for its input and output.
+//! Takes over a connection to the engine for the input and output of a command or a container.
 //!
 //! `Docker::start_exec` of bollard takes the first bytes of a terminal's output for the header of a frame if they are
 //! 0, 1 or 2, and then waits for the rest of a frame that never comes. The engine frames the output only if there is no
@@ -27,8 +27,11 @@ use crate::runtime::RuntimeError;
 use crate::runtime::exec::Written;
 use crate::runtime::log::LogStream;
 
-type Input = Pin<Box<dyn AsyncWrite + Send>>;
-type Output = BoxStream<'static, Result<Written, RuntimeError>>;
+pub(super) type Input = Pin<Box<dyn AsyncWrite + Send>>;
+pub(super) type Output = BoxStream<'static, Result<Written, RuntimeError>>;
+
+/// ctrl-^, ctrl-_, ctrl-^. The engine cannot turn these keys off, and its default would hold back ctrl-p, which shells use.
+const DETACH_KEYS: &str = "ctrl-%5E%2Cctrl-_%2Cctrl-%5E";
 
 /// A connection to the engine.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -42,7 +45,33 @@ pub(super) async fn start(
     terminal: bool,
     input: bool,
 ) -> Result<(Option<Input>, Output), RuntimeError> {
-    let upgraded = match timeout(CALL_DEADLINE, upgrade(runtime, exec, terminal)).await {
+    let body = json!({"Detach": false, "Tty": terminal}).to_string();
+    let path = format!("/exec/{exec}/start");
+    open(runtime, (path, body), terminal, input).await
+}
+
+/// Connects to the main process of a container. To get all its output, call this before its start.
+pub(super) async fn container(
+    runtime: &DockerRuntime,
+    id: &str,
+    terminal: bool,
+    input: bool,
+) -> Result<(Option<Input>, Output), RuntimeError> {
+    let stdin = u8::from(input);
+    let path = format!(
+        "/containers/{id}/attach?stream=1&stdin={stdin}&stdout=1&stderr=1&detachKeys={DETACH_KEYS}"
+    );
+    open(runtime, (path, String::new()), terminal, input).await
+}
+
+/// `request` is a path and a body.
+async fn open(
+    runtime: &DockerRuntime,
+    request: (String, String),
+    terminal: bool,
+    input: bool,
+) -> Result<(Option<Input>, Output), RuntimeError> {
+    let upgraded = match timeout(CALL_DEADLINE, upgrade(runtime, request)).await {
         Ok(upgraded) => upgraded?,
         Err(_) => {
             return Err(RuntimeError::Unavailable(format!(
@@ -68,8 +97,7 @@ pub(super) async fn start(
 
 async fn upgrade(
     runtime: &DockerRuntime,
-    exec: &str,
-    terminal: bool,
+    (path, body): (String, String),
 ) -> Result<Upgraded, RuntimeError> {
     let strange = |error: hyper::Error| runtime.strange(&root_cause(&error));
     let stream = connect(&runtime.host).await;
@@ -79,8 +107,7 @@ async fn upgrade(
         .map_err(strange)?;
     // Ends when the connection was taken over, or with an error that the response contains as well.
     tokio::spawn(connection.with_upgrades());
-    let body = json!({"Detach": false, "Tty": terminal}).to_string();
-    let request = Request::post(format!("/exec/{exec}/start"))
+    let request = Request::post(path)
         .header(HOST, "docker")
         .header(CONTENT_TYPE, "application/json")
         .header(CONNECTION, "Upgrade")

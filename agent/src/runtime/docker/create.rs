@@ -63,6 +63,8 @@ pub(super) fn body(
         healthcheck: container.health.as_ref().map(health),
         tty: container.engine.settings.tty,
         open_stdin: container.engine.settings.open_stdin,
+        // Otherwise the end of the client's input would not reach the command.
+        stdin_once: task.spec.needs_client().then_some(true),
         labels: Some(labels(scope, task, container, ports)),
         exposed_ports: Some(ports.iter().map(port_key).collect()),
         host_config: Some(host_config(scope, task, container, ports)?),

@@ -7,6 +7,7 @@
 mod attach;
 mod cache;
 mod cleanup;
+mod clients;
 mod copy;
 mod create;
 mod creations;
@@ -63,6 +64,7 @@ use swarmlet_registry as registry;
 use tokio::sync::Mutex;
 
 use self::cache::Cache;
+use self::clients::Clients;
 use self::creations::Creations;
 use self::directories::Directories;
 use self::identity::Identities;
@@ -119,6 +121,7 @@ pub struct DockerRuntime {
     cache: Cache,
     inspections: Inspections,
     creations: Creations,
+    clients: Clients,
     pulls: Pulls,
     directories: Directories,
     unlimited_logs: Unlimited,
@@ -154,6 +157,7 @@ impl DockerRuntime {
             cache: Cache::default(),
             inspections: Inspections::default(),
             creations: Creations::default(),
+            clients: Clients::default(),
             pulls: Pulls::default(),
             directories: Directories::default(),
             unlimited_logs: Unlimited::default(),
@@ -446,6 +450,10 @@ impl Runtime for DockerRuntime {
         command: ExecCommand,
     ) -> BoxFuture<'a, Result<Execution, RuntimeError>> {
         self.start_exec(scope, task, command).boxed()
+    }
+
+    fn attach<'a>(&'a self, task: &'a TaskId) -> BoxFuture<'a, Result<Execution, RuntimeError>> {
+        self.clients.join(task).boxed()
     }
 }
 

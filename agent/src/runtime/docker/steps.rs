@@ -161,9 +161,12 @@ impl DockerRuntime {
                 return Err(refusal(status, message));
             }
         }
+        let attached = self.attach_client(task, id).await?;
         let call = client.start_container(id, None::<StartContainerOptions>);
         match self.call(CALL_DEADLINE, call).await? {
-            Answer::Value(()) => Ok(()),
+            Answer::Value(()) => {
+                attached.map_or(Ok(()), |it| self.hand_to_client(&task.id, id, it))
+            }
             Answer::Error(status, message) => Err(refusal(status, message)),
         }
     }

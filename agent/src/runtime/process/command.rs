@@ -11,7 +11,7 @@ use swarmlet_core::model::{
 };
 
 use super::super::placeholder::{expand, expand_hostname};
-use super::super::{RuntimeError, Scope, generic, plain_files};
+use super::super::{NO_CLIENTS, RuntimeError, Scope, generic, plain_files};
 use super::files::{Port, Spec};
 use super::records::Limits;
 
@@ -38,6 +38,9 @@ pub(super) fn spec(
     let Some(container) = task.spec.container() else {
         return rejected("the task has no container".to_owned());
     };
+    if task.spec.needs_client() {
+        return rejected(NO_CLIENTS.to_owned());
+    }
     refuse_what_needs_an_engine(container)?;
     // A process uses the host's network, and reaches what a container in the network `bridge` reaches.
     if task.spec.engine_network() == Some(EngineNetwork::None) {

@@ -1,0 +1,32 @@
+//! `run`.
+
+use clap::Args;
+
+/// `swarmlet run`.
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    /// Pass standard input on to the command
+    #[arg(short, long)]
+    pub(crate) interactive: bool,
+    /// Run the command in a terminal
+    #[arg(short, long)]
+    pub(crate) tty: bool,
+    /// User of the command: NAME or UID, optionally with :GROUP [default: that of the service]
+    #[arg(short, long, value_name = "USER")]
+    pub(crate) user: Option<String>,
+    /// Working directory [default: that of the service]
+    #[arg(short, long, value_name = "DIR")]
+    pub(crate) workdir: Option<String>,
+    /// Set an environment variable; a bare NAME takes its value from this shell
+    #[arg(short, long, value_name = "NAME=VALUE")]
+    pub(crate) env: Vec<String>,
+    /// Replace the entrypoint; an empty value removes it [default: that of the service]
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) entrypoint: Option<String>,
+    /// Id, id prefix or name of a service. In the directory of a Compose file, its names work too
+    #[arg(value_name = "SERVICE")]
+    pub(crate) service: String,
+    /// Command to run, with its arguments [default: that of the service]
+    #[arg(trailing_var_arg = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<String>,
+}

@@ -1,0 +1,161 @@
+//! Derives the specification of a one-off job from that of its parent.
+
+use std::collections::BTreeMap;
+
+use crate::model::{
+    Availability, Constraint, ContainerSpec, EndpointMode, HealthCheck, HealthTest, ModeKind,
+    NAMESPACE_LABEL, NodeId, OneOff, OneOffCommand, Part, Placeholder, RestartCondition,
+    RestartPolicy, Service, ServiceId, ServiceSpec, TaskSpec, template,
+};
+use crate::state::State;
+
+/// The maximum length of a service's name.
+const MAX_NAME: usize = 63;
+
+/// The name `PARENT-SUFFIX`. If it is too long, the parent's identifier replaces the end of its name.
+pub(super) fn name(parent: &Service, suffix: &str) -> String {
+    let whole = format!("{}-{suffix}", parent.spec.name);
+    if whole.len() <= MAX_NAME {
+        return whole;
+    }
+    let end = format!("-{}-{suffix}", parent.id.short());
+    let start = parent.spec.name.chars().take(MAX_NAME - end.len());
+    start.chain(end.chars()).collect()
+}
+
+/// The job for a command. `step` is the number of a `pre_start` step.
+pub(super) fn job(
+    state: &State,
+    parent: &Service,
+    name: String,
+    step: Option<u32>,
+    command: &OneOffCommand,
+) -> ServiceSpec {
+    let mut task = task(state, parent);
+    if let Some(container) = task.containers.first_mut() {
+        let mut kind = OneOff::RUN;
+        if step.is_some() {
+            kind = OneOff::STEP;
+            container.entrypoint.clear();
+            container.args.clear();
+        }
+        command.apply_to(container);
+        take_out_of_service(container, kind);
+        bind_all(container, parent);
+    }
+    let mut mode = ModeKind::ReplicatedJob;
+    if let Some(node) = home(state, parent) {
+        let constraints = &mut task.placement.constraints;
+        constraints.extend(format!("node.id=={node}").parse::<Constraint>().ok());
+        // Other modes would tie the names of the node's volumes to this node.
+        if parent.spec.mode.is_global() {
+            mode = ModeKind::GlobalJob;
+        }
+    }
+    let mut spec = ServiceSpec {
+        name,
+        labels: stack_label(&parent.spec.labels),
+        mode: mode.initial(),
+        task: task.into(),
+        one_off: Some(OneOff {
+            parent: parent.id.clone(),
+            version: parent.spec_version,
+            step,
+        }),
+        ..ServiceSpec::default()
+    };
+    spec.lb.endpoint_mode = Some(EndpointMode::Dnsrr);
+    if command.image.is_some() {
+        crate::images::pin(state, None, &mut spec);
+    }
+    spec.normalize();
+    spec
+}
+
+fn task(state: &State, parent: &Service) -> TaskSpec {
+    let mut task = (*parent.spec.task).clone();
+    task.containers.truncate(1);
+    task.restart = RestartPolicy {
+        condition: Some(RestartCondition::None),
+        ..RestartPolicy::default()
+    };
+    for network in &mut task.networks {
+        network.aliases.clear();
+    }
+    // The parent's tasks may fill the only node that has the volumes. Before they have a node, the reservations stay, so
+    // that the job does not create the volumes on a node that is too small for them.
+    let mut tasks = state.tasks_of(&parent.id);
+    if tasks.any(|one| one.is_live() && one.node.is_some()) {
+        task.resources.reservations.nano_cpus = 0;
+        task.resources.reservations.memory_bytes = 0;
+    }
+    task
+}
+
+/// The node of a task of the parent, if the parent's data is in places that the scheduler does not know: in paths of the
+/// host, or in the volumes of a global service.
+pub(super) fn home<'a>(state: &'a State, parent: &Service) -> Option<&'a NodeId> {
+    if !parent.spec.mode.is_global() && parent.spec.task.written_paths().next().is_none() {
+        return None;
+    }
+    let tasks = state.tasks_of(&parent.id);
+    let placed = tasks.filter_map(|task| Some((task, state.node(task.node.as_ref()?)?)));
+    let (_, node) = placed
+        .filter(|(_, node)| node.is_ready() && node.spec.availability == Availability::Active)
+        .min_by_key(|(task, _)| (!task.is_member(), !task.is_live(), task.slot))?;
+    Some(&node.id)
+}
+
+/// Removes what belongs to a server: names, checks, and the labels by which proxies find containers.
+fn take_out_of_service(container: &mut ContainerSpec, kind: &str) {
+    container.labels = stack_label(&container.labels);
+    let label = OneOff::LABEL.to_owned();
+    container.labels.insert(label, kind.to_owned());
+    container.settings.hostname = None;
+    container.settings.domainname = None;
+    container.settings.unhealthy_action = None;
+    container.engine.settings.tty = None;
+    container.engine.settings.open_stdin = None;
+    container.check = None;
+    container.health = Some(HealthCheck {
+        test: HealthTest::Disabled,
+        ..HealthCheck::default()
+    });
+}
+
+fn stack_label(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let label = labels.get_key_value(NAMESPACE_LABEL).into_iter();
+    label.map(|(key, it)| (key.clone(), it.clone())).collect()
+}
+
+fn bind_all(container: &mut ContainerSpec, parent: &Service) {
+    let replace = |text: &mut String| *text = bind(text, &parent.id, &parent.spec.name);
+    container.env.iter_mut().for_each(replace);
+    for mount in &mut container.mounts {
+        replace(&mut mount.source);
+        replace(&mut mount.target);
+        mount.options.templates_mut().for_each(replace);
+    }
+}
+
+/// Replaces the placeholders for a service's identifier and name. With the job's own values, a volume such as
+/// `{{.Service.Name}}-data` would be a new, empty one.
+pub(super) fn bind(text: &str, id: &ServiceId, name: &str) -> String {
+    let parts = template(text).unwrap_or_default();
+    let is_of_service = |part: &Part<'_>| {
+        matches!(
+            part,
+            Part::Placeholder(Placeholder::ServiceId | Placeholder::ServiceName)
+        )
+    };
+    if !parts.iter().any(is_of_service) {
+        return text.to_owned();
+    }
+    let parts = parts.into_iter().map(|part| match part {
+        Part::Text(text) => text.replace('{', r#"{{"{"}}"#),
+        Part::Placeholder(Placeholder::ServiceId) => id.to_string(),
+        Part::Placeholder(Placeholder::ServiceName) => name.to_owned(),
+        Part::Placeholder(other) => format!("{{{{{}}}}}", other.name()),
+    });
+    parts.collect()
+}

@@ -1,0 +1,74 @@
+//! One-off commands: the `pre_start` steps of a service, and `swarmlet run`.
+//!
+//! Each command is a job with one task, whose specification is derived from that of its *parent* service (`derive.rs`).
+//! The job has its own name, no port, no alias and no address, so it gets no traffic. Placement, volumes, secrets and logs
+//! are those of any job. Lists of services, stacks, plans and restores leave such jobs out.
+//!
+//! ```text
+//! pre_start:  new version waits ─▶ dependencies are ready ─▶ step 1 ─▶ … ─▶ step N ─▶ the wait ends, tasks are replaced
+//!                                                               └─ fails ─▶ the update is paused or rolled back
+//!
+//! run:        client creates the job ─▶ task is placed ─▶ client attaches ─▶ container starts ─▶ ends ─▶ job is removed
+//! ```
+//!
+//! Steps use the wait of `scheduler/dependencies.rs`, and store no progress: `steps.rs` reads it from the jobs.
+//!
+//! A run needs no lease, because its node knows whether the client is there. The node starts the container only for an
+//! attached client, and stops it when the client is gone (`agent/src/executor.rs`). The leader then removes the job.
+//!
+//! # Invariants
+//!
+//! - A service has at most one step with a live task, and step N starts only after step N-1 has completed.
+//! - An update replaces no task before all steps of its version have completed. A rollback runs no step.
+//! - The command of a run starts at most once: a second task of its job finds no client.
+//! - A job is removed together with its parent.
+//!
+//! # Failures
+//!
+//! | event | step | run |
+//! |---|---|---|
+//! | the command fails or cannot start | old tasks keep serving; the next deployment runs all steps again | the client gets the code or the reason |
+//! | the client ends | no effect | the node stops the container, or does not start it |
+//! | the client's manager stops | no effect | the same |
+//! | the node's daemon restarts | no effect | the new daemon stops the container |
+//! | the leader changes, or there is none | the next leader continues | the command continues |
+//! | the node is lost or drained, or a volume is held | the step is stopped, and starts again | the task is stopped for good |
+//! | no node can run the task | the deployment fails, and the step keeps waiting | the job is removed after [`PLACE_WITHIN`] |
+//! | a rollback or another version comes | a running step may finish; the new steps wait for it | no effect |
+//! | a user removes the job | a step that is still needed starts again | the task is stopped |
+
+mod derive;
+mod run;
+pub(crate) mod steps;
+#[cfg(test)]
+mod tests;
+
+use crate::command::Command;
+use crate::model::{Service, Timestamp};
+use crate::state::State;
+
+pub use run::{NoRun, PLACE_WITHIN, Streams, run};
+
+/// Removes a one-off job that is no longer needed. `None` for other services.
+pub(crate) fn clean_up(state: &State, job: &Service, now: Timestamp) -> Option<Command> {
+    let one_off = job.spec.one_off.as_ref()?;
+    let is_over = match state.service(&one_off.parent).filter(|it| !it.removing) {
+        None => true,
+        Some(parent) if one_off.step.is_some() => {
+            steps::kept_until(state, parent, job).is_some_and(|end| end <= now)
+        }
+        Some(_) => run::kept_until(state, job).is_some_and(|end| end <= now),
+    };
+    is_over.then(|| Command::RemoveService { id: job.id.clone() })
+}
+
+/// When [`clean_up`] may decide otherwise only because time passes.
+pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
+    state.services().filter_map(|job| {
+        let one_off = job.spec.one_off.as_ref()?;
+        match one_off.step {
+            Some(_) => steps::kept_until(state, state.service(&one_off.parent)?, job),
+            None => run::kept_until(state, job),
+        }
+    })
+}
