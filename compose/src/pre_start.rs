@@ -46,14 +46,10 @@ fn step(item: &Item<'_>, image: &str, project: &Project<'_>) -> OneOffCommand {
             "user" => step.user = text(),
             "working_dir" => step.workdir = text(),
             "privileged" => step.privileged = field.flag(),
-            "per_replica" => {
-                if field.flag() == Some(true) {
-                    field.error(
-                        "per_replica is not supported: run the command in the container's entrypoint",
-                    );
-                }
-            }
-            "env_file" | "environment" => {}
+            "per_replica" if field.flag() == Some(true) => field.error(
+                "per_replica is not supported: run the command in the container's entrypoint",
+            ),
+            "env_file" | "environment" | "per_replica" => {}
             _ => field.unknown(&KEYS),
         }
     }

@@ -136,6 +136,12 @@ impl ServiceSpec {
                 "pre_start has {count} steps: at most {MAX_STEPS} are allowed"
             ));
         }
+        if !self.pre_start.is_empty() && self.is_triggered() {
+            return invalid(
+                "a job with triggers cannot have pre_start: run the steps in its command"
+                    .to_owned(),
+            );
+        }
         if !self.pre_start.is_empty() && self.has_volume_per_node() {
             return invalid(
                 "pre_start runs on one node, but a global service has separate volumes on each \

@@ -1,6 +1,6 @@
 //! One-off commands: the `pre_start` steps of a service, and `swarmlet run`.
 //!
-//! Each command is a job with one task, whose specification is derived from that of its *parent* service (`derive.rs`).
+//! Each command is a job with one task, whose specification is derived from that of its *parent* service (`inherit.rs`).
 //! The job has its own name, no port, no alias and no address, so it gets no traffic. Placement, volumes, secrets and logs
 //! are those of any job. Lists of services, stacks, plans and restores leave such jobs out.
 //!
@@ -19,7 +19,7 @@
 //! # Invariants
 //!
 //! - A service has at most one step with a live task, and step N starts only after step N-1 has completed.
-//! - An update replaces no task before all steps of its version have completed. A rollback runs no step.
+//! - No task of a new version starts before all its steps have completed. A rollback runs no step.
 //! - The command of a run starts at most once: a second task of its job finds no client.
 //! - A job is removed together with its parent.
 //!
@@ -37,7 +37,7 @@
 //! | a rollback or another version comes | a running step may finish; the new steps wait for it | no effect |
 //! | a user removes the job | a step that is still needed starts again | the task is stopped |
 
-mod derive;
+mod inherit;
 mod run;
 pub(crate) mod steps;
 #[cfg(test)]

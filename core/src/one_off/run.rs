@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::derive;
+use super::inherit;
 use crate::model::{
     InvalidSpec, LogDriver, Mount, MountKind, OneOffCommand, Service, ServiceId, ServiceSpec, Task,
     TaskState, Timestamp,
@@ -49,6 +49,11 @@ pub enum NoRun {
          `swarmlet service ps {0}`"
     )]
     NoNode(String),
+    /// The job's own program may start only by its schedule.
+    #[error(
+        "job {0} runs only by its schedule (manual: false): name another command, or allow manual runs"
+    )]
+    OnlyScheduled(String),
     /// The named service is a one-off job.
     #[error("{0} is a one-time command of another service: name that service")]
     IsOneOff(String),
@@ -72,11 +77,14 @@ pub fn run(
     if parent.spec.one_off.is_some() {
         return Err(NoRun::IsOneOff(service));
     }
-    if parent.spec.has_volume_per_node() && derive::home(state, parent).is_none() {
+    if parent.spec.forbids_manual_runs() && !command.names_program() {
+        return Err(NoRun::OnlyScheduled(service));
+    }
+    if parent.spec.has_volume_per_node() && inherit::home(state, parent).is_none() {
         return Err(NoRun::NoNode(service));
     }
-    let name = derive::name(parent, &format!("run-{}", id.short()));
-    let mut spec = derive::job(state, parent, name, None, command);
+    let name = inherit::name(parent, &format!("run-{}", id.short()));
+    let mut spec = inherit::job(state, parent, name, None, command);
     // The output goes to the client. A dump or a typed password must not reach a log as well.
     spec.task.log_driver = Some(LogDriver {
         name: "none".to_owned(),
@@ -112,7 +120,7 @@ fn writer<'a>(state: &'a State, job: &ServiceSpec) -> Option<(&'a Task, String)>
         };
         let mounts = task.spec.containers.iter().flat_map(|one| &one.mounts);
         mounts.filter(is_data).find_map(|mount| {
-            let source = derive::bind(&mount.source, &task.service, &task.service_name);
+            let source = inherit::bind(&mount.source, &task.service, &task.service_name);
             let mut own = own.iter();
             let same = own.find(|it| it.kind == mount.kind && it.source == source)?;
             Some((task, same.describe()))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::derive;
+use super::inherit;
 use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
@@ -97,7 +97,7 @@ pub(crate) fn start_next(state: &State, service: &Service, random: &mut Random) 
         return None;
     };
     let command = service.spec.pre_start.get(number as usize - 1)?;
-    let mut spec = derive::job(state, service, name(service, number), Some(number), command);
+    let mut spec = inherit::job(state, service, name(service, number), Some(number), command);
     // The old tasks keep their devices until the steps have completed.
     spec.task.resources.reservations.generic.clear();
     Some(Command::CreateService {
@@ -169,7 +169,7 @@ pub(super) fn kept_until(state: &State, parent: &Service, job: &Service) -> Opti
 }
 
 fn name(service: &Service, number: u32) -> String {
-    derive::name(service, &format!("pre-start-{number}"))
+    inherit::name(service, &format!("pre-start-{number}"))
 }
 
 /// The jobs of a service's steps, of all versions.

@@ -56,9 +56,12 @@ pub(crate) fn holds_back(state: &State, service: &ServiceId) -> Option<String> {
 }
 
 /// Whether a task is the first one in its slot. All others are replacements, or add to an earlier version that has
-/// already started.
+/// already started. A task that would run ahead of its `pre_start` steps also counts as first.
 pub(crate) fn is_first(state: &State, task: &Task) -> bool {
     let service = state.service(&task.service);
+    if service.is_some_and(|service| is_ahead_of_steps(state, service, task)) {
+        return true;
+    }
     let is_job = service.is_some_and(|service| service.spec.mode.is_job());
     let has_started =
         |other: &Task| other.spec_version == task.spec_version && other.node.is_some();
@@ -69,6 +72,16 @@ pub(crate) fn is_first(state: &State, task: &Task) -> bool {
     let mut others = state.tasks_in(&task.service, task.slot);
     // Each version of a job is a separate run.
     !others.any(|other| other.id != task.id && (!is_job || other.spec_version == task.spec_version))
+}
+
+/// Whether a task has a version whose steps have not completed. A replacement gets that version if no earlier one works.
+fn is_ahead_of_steps(state: &State, service: &Service, task: &Task) -> bool {
+    // If only the steps have changed, the task is equal to those that have run before.
+    let has_run = |other: &Task| other.node.is_some() && !service.is_outdated(other);
+    service.waiting
+        && !service.spec.pre_start.is_empty()
+        && task.spec_version == service.spec_version
+        && !state.tasks_of(&service.id).any(has_run)
 }
 
 /// Why the service must wait.

@@ -166,6 +166,20 @@ fn a_job_without_a_node_or_with_a_lost_one_is_removed() {
 }
 
 #[test]
+fn a_run_of_a_scheduled_job_has_no_schedule_and_respects_its_triggers() {
+    let world = running(|_| {});
+    let mut parent = web(&world).clone();
+    parent.spec.mode = crate::model::ModeKind::ReplicatedJob.initial();
+    parent.spec.triggers.schedule = Some("0 3 * * *".to_owned());
+    let (id, bare) = (service_id(9), OneOffCommand::default());
+    let job = run(&world.state, &parent, &id, &bare, Streams::default());
+    assert!(!job.unwrap().is_triggered());
+    parent.spec.triggers.manual = Some(false);
+    let job = run(&world.state, &parent, &id, &bare, Streams::default());
+    assert_eq!(job, Err(NoRun::OnlyScheduled("web".to_owned())));
+}
+
+#[test]
 fn a_long_name_stays_valid() {
     let world = running(|spec| spec.name = "w".repeat(63));
     assert_eq!(derived(&world, &command("sh")).unwrap().name.len(), 63);

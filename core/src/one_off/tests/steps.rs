@@ -114,6 +114,32 @@ fn a_failed_step_keeps_the_old_tasks_and_runs_again_when_the_update_continues() 
 }
 
 #[test]
+fn a_service_without_a_working_version_does_not_run_ahead_of_its_steps() {
+    let mut world = World::new(1);
+    world.create(1, spec("web", 1));
+    world.settle();
+    world.update(1, |spec| {
+        spec.pre_start = vec![command("migrate")];
+        spec.task.containers[0].image = "v2".to_owned();
+    });
+    world.settle();
+    reach(&mut world, "web", TaskState::Failed);
+    assert!(!placed(&world).contains(&"v2".to_owned()));
+    reach(&mut world, FIRST, TaskState::Complete);
+    assert!(placed(&world).contains(&"v2".to_owned()));
+}
+
+#[test]
+fn a_failed_change_of_the_steps_alone_holds_no_replacement_back() {
+    let mut world = serving();
+    world.update(1, |spec| spec.pre_start = vec![command("broken")]);
+    world.settle();
+    reach(&mut world, FIRST, TaskState::Failed);
+    reach(&mut world, "web", TaskState::Failed);
+    assert_eq!(placed(&world), ["whoami", "whoami"]);
+}
+
+#[test]
 fn a_failed_first_deployment_fails_its_dependants_and_needs_another_run() {
     let mut world = World::new(1);
     world.create(1, with_steps(&["migrate", "seed"]));
