@@ -181,8 +181,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             });
         }
         Command::Run(args) => {
-            return one_thread()?
-                .block_on(async { commands::stack::run_once(args, &target.connect().await?).await });
+            return one_thread()?.block_on(async {
+                commands::stack::run_once(args, &target.connect().await?).await
+            });
         }
         Command::Service(command) => {
             return one_thread()?.block_on(async {

@@ -72,7 +72,9 @@ const PAGES: &[(&str, Example)] = &[
     ),
     (
         "docs/one-time-commands.md",
-        DoesNotRun("needs an application with migrations: `swarm::one_off` runs steps and commands"),
+        DoesNotRun(
+            "needs an application with migrations: `swarm::one_off` runs steps and commands",
+        ),
     ),
     (
         "docs/volume-backups.md",

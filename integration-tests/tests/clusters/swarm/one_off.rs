@@ -51,7 +51,8 @@ secrets: {{password: {{file: password}}}}
     let path = directory.join("compose.yaml");
     fs::write(&path, file)?;
     let path = path.display().to_string();
-    let output = manager.swarmlet(&["stack", "deploy", "-c", &path, "shop"])?;
+    let words = ["stack", "deploy", "-c", &path, "shop"];
+    let output = manager.run_within(LATER * 2, swarmlet_binary()?, &words)?;
     Ok((output.code, output.stderr))
 }
 
