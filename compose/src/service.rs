@@ -11,15 +11,15 @@ use crate::project::{Project, Service};
 use crate::spelling::advice;
 use crate::values::{nano_cpus, size, words};
 use crate::{
-    blame, build, deploy, environment, extensions, files, health, mounts, networks, options, order,
-    ports, settings, unsupported,
+    blame, build, deploy, environment, extensions, files, health, jobs, mounts, networks, options,
+    order, ports, pre_start, settings, sidecars, unsupported,
 };
 
 /// The label of a service with its image, as in Docker.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The keys that a service may have besides those of the table of settings, for the advice about a misspelt one.
-const KEYS: [&str; 46] = [
+const KEYS: [&str; 47] = [
     "cap_add",
     "cap_drop",
     "command",
@@ -51,6 +51,7 @@ const KEYS: [&str; 46] = [
     "pids_limit",
     "platform",
     "ports",
+    "pre_start",
     "profiles",
     "restart",
     "scale",
@@ -142,7 +143,7 @@ impl Draft<'_> {
             "attach" | "develop" => field.ignore("the key has no effect in a cluster"),
             "expose" => field.ignore("containers reach each other on every port without it"),
             // These are read together with other keys.
-            "build" | "pull_policy" => {}
+            "build" | "pull_policy" | "pre_start" => {}
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
             | "healthcheck" | "logging" | "volumes" | "volumes_from" => {}
             _ => {
@@ -189,6 +190,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     let (first, others): (Vec<_>, Vec<_>) = item
         .entries()
         .into_iter()
+        .filter(|field| jobs::is_service_key(item, field))
         .partition(|field| field.name == "network_mode");
     for field in first.iter().chain(&others) {
         draft.field(field);
@@ -197,6 +199,8 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     if let Some(build) = &build {
         draft.container.image.clone_from(&build.image);
     }
+    sidecars::check_keys(item);
+    draft.spec.pre_start = pre_start::read(item, &draft.container.image, project);
     networks::attach(item, &mut draft);
     ports::without_mapping(item, &mut draft.spec);
     draft.container.env = environment::read(item, project);
@@ -205,6 +209,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         deploy::read(section, &mut draft);
     }
     draft.spec.task.restart = deploy::restart(item, section.as_ref());
+    draft.spec.mode = sidecars::mode(item, project).unwrap_or(draft.spec.mode);
     order::after_lenders(item, &mut draft);
     mounts::volumes(item, &mut draft);
     let Draft {
@@ -224,6 +229,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     spec.labels
         .insert(IMAGE_LABEL.to_owned(), container.image.clone());
     spec.task.containers = vec![container];
+    jobs::read(item, &mut spec);
     extensions::read(item, &mut spec);
     settings::read(item, &mut spec);
     health::clear_if_disabled(&mut spec);
@@ -235,6 +241,7 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
     let service = Service {
         spec,
         build,
+        sidecars: Vec::new(),
         first_dependency,
         restart_key: deploy::restart_key(item, section.as_ref())
             .map(|key| (key.at.clone(), key.path.clone())),
@@ -244,7 +251,8 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
 
 /// Adds a name to all networks of a service, which `container_name` or `links` of any service introduced.
 pub(crate) fn add_name(services: &mut [Service], service: &str, name: &str) {
-    let service = services.iter_mut().find(|found| found.spec.name == service);
+    let has = |found: &&mut Service| found.spec.container_names().any(|one| one == service);
+    let service = services.iter_mut().find(has);
     for attachment in service
         .into_iter()
         .flat_map(|service| &mut service.spec.task.networks)
@@ -257,7 +265,7 @@ pub(crate) fn add_name(services: &mut [Service], service: &str, name: &str) {
 }
 
 /// A command as a list, or as a text that is split like in a shell. `None` without a value.
-fn command(field: &Item<'_>) -> Option<Vec<String>> {
+pub(crate) fn command(field: &Item<'_>) -> Option<Vec<String>> {
     if field.is_list() {
         return Some(field.texts());
     }
@@ -265,7 +273,7 @@ fn command(field: &Item<'_>) -> Option<Vec<String>> {
 }
 
 /// An empty entrypoint removes that of the image. As in Docker, the specification has one empty word for it.
-fn entrypoint(field: &Item<'_>) -> Vec<String> {
+pub(crate) fn entrypoint(field: &Item<'_>) -> Vec<String> {
     match command(field) {
         Some(words) if words.is_empty() => vec![String::new()],
         words => words.unwrap_or_default(),

@@ -16,6 +16,7 @@
 //!   them.
 //! - [`scheduler`] chooses a node for each task. Its `dependencies` holds back new specifications until other services
 //!   are ready.
+//! - [`one_off`] runs the `pre_start` steps of services, and derives the job of `swarmlet run`.
 //! - [`volumes`] decides where the data of a volume is.
 //! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
 //! - [`drain`] decides when a task may stop.
@@ -25,6 +26,7 @@
 //! - [`seats`] decides which nodes are managers, and [`notices`] what happens to hosts that go away.
 //! - [`evacuation`] decides where the volumes of a terminating host move.
 //! - [`autoscale`] decides how many tasks a service needs.
+//! - [`triggers`] decides when a job with a schedule runs.
 //! - [`networks`] creates the network of services that name none.
 //! - [`files`] removes old versions of secrets and configs.
 //! - [`certificates`] decides when to order and to renew the certificates of published names.
@@ -95,6 +97,7 @@ pub mod moment;
 pub mod networks;
 pub mod notices;
 pub mod notifications;
+pub mod one_off;
 pub mod operations;
 pub mod orchestrator;
 pub mod plan;
@@ -114,6 +117,7 @@ pub mod seats;
 pub mod state;
 #[cfg(test)]
 mod testing;
+pub mod triggers;
 pub mod verdict;
 pub mod volumes;
 

@@ -92,6 +92,21 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
     },
+    Feature {
+        name: "a run of a job with triggers",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Command(Command::StepJob(_))),
+    },
+    Feature {
+        name: "`pre_start`",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if !spec.pre_start.is_empty()),
+    },
+    Feature {
+        name: "`swarmlet run`",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if spec.one_off.is_some()),
+    },
     ORIGINS,
     // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.
     Feature {
@@ -130,6 +145,12 @@ pub const FEATURES: &[Feature] = &[
                 )
             )
         },
+    },
+    // This entry also stands for the statuses of sidecars, which only tasks of such a service have.
+    Feature {
+        name: "a task of several containers",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if spec.task.has_sidecars()),
     },
     LOCAL_PATHS,
     RESTORES,

@@ -7,10 +7,10 @@ use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{certificate, plan, registry_auth, warn};
+use super::{certificate, job_runs, now, plan, registry_auth, warn};
 use crate::args::CreateArgs;
 use crate::client::{Client, call};
-use crate::output::print;
+use crate::output::{next_runs, print};
 use crate::progress::{self, Awaited};
 use crate::spec::service_spec;
 
@@ -21,6 +21,9 @@ use crate::spec::service_spec;
 /// An error for the user.
 pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCode> {
     let mut spec = service_spec(args)?;
+    if spec.is_triggered() {
+        job_runs::require_triggers(client).await?;
+    }
     let container = &mut spec.task.containers[0];
     if args.flags.images.with_registry_auth {
         container.registry_auth = registry_auth::read(&container.image).await?;
@@ -30,14 +33,20 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
         spec: Some((&spec).into()),
         images,
     };
+    let times = next_runs(&spec, now());
     if args.flags.plan.dry_run {
+        if let Some(times) = times {
+            eprintln!("{times}");
+        }
         let change = Change::CreateService(request);
         return plan::show(vec![change], &args.flags.plan, client).await;
     }
     let answer = call(client.control().create_service(request)).await?;
     warn(&answer.warnings);
     print(&format!("{}\n", answer.id))?;
-    if !args.flags.wait.detach {
+    if let Some(times) = times {
+        eprintln!("{times}");
+    } else if !args.flags.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Tasks)?];
         let reports = progress::follow(client, &awaited, &args.flags.wait).await?;
         for report in reports.iter().flatten() {

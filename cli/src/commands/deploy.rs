@@ -58,6 +58,9 @@ pub(super) async fn deploy(
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<ExitCode> {
+    if stack.services.iter().any(|one| one.spec.is_triggered()) {
+        super::job_runs::require_triggers(client).await?;
+    }
     let built = super::image::stack::build(&mut stack, args, client).await?;
     let changes = Changes::find(&stack, &built, args, client).await?;
     if args.plan.dry_run {
@@ -149,11 +152,9 @@ impl<'a> Changes<'a> {
         let images = images::ask(stack, built, &args.images, client).await?;
         let services = stack.services.iter().map(|service| {
             let mut spec = service.spec.clone();
-            let container = &mut spec.task.containers[0];
-            let image = images.get(&container.image).cloned().unwrap_or_default();
-            container.registry_auth = image.auth;
+            let query = images::apply(&images, &mut spec);
             let old = existing.get(&spec.name);
-            Put::new(spec, image.query, old)
+            Put::new(spec, query, old)
         });
         let services = services.collect();
         notes::print(stack, &existing, &args.plan);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use super::service::{PortCheck, check_ports, fill_ports, find};
-use super::{Change, NothingBefore, Outcome, Rejection, file, network, rebalance, task};
+use super::{Change, NothingBefore, Outcome, Rejection, file, job_run, network, rebalance, task};
 use crate::changed::Changed;
 use crate::model::{
     Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, UpdateState, UpdateStatus, Version,
@@ -73,7 +73,7 @@ fn change_spec(
     let alike = are_one_version(state, &service.spec, &spec);
     // New credentials alone do not start another run of a job.
     let same_run = alike && service.spec.mode.is_job();
-    let remade = !same_run && remakes(state, &service.spec, &spec);
+    let remade = !same_run && is_new_version(state, &service.spec, &spec);
     if service.spec == spec && resumed.is_none() {
         return Ok(Vec::new());
     }
@@ -90,6 +90,7 @@ fn change_spec(
     // If the version stays the same, there is nothing to roll back to.
     let completed = !alike && is_deployed(state, service);
     let completed = completed.then(|| Box::new(service.spec.clone()));
+    let before = (service.spec.is_triggered() || spec.is_triggered()).then(|| service.clone());
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
@@ -100,11 +101,14 @@ fn change_spec(
     service.version = change.index;
     service.updated_at = change.at;
     if remade || waits_again {
-        service.waiting = !service.spec.depends_on.is_empty();
+        service.waiting = service.spec.has_prerequisites();
     }
     if remade {
         service.spec_version = change.index;
         rebalance::stop(state, change, id)?;
+    }
+    if let Some(before) = &before {
+        job_run::follow_change(state, change, id, before);
     }
     state.set_addresses(id, addresses);
     let mut changed = vec![Changed::Service(id.clone())];
@@ -175,6 +179,12 @@ fn are_one_version(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> boo
         ..other.clone()
     };
     one.in_effect() == alike.in_effect()
+}
+
+/// Other `pre_start` steps make a version too, so that they run. Tasks that are equal to it stay.
+fn is_new_version(state: &State, before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let has_other_steps = !after.pre_start.is_empty() && after.pre_start != before.pre_start;
+    has_other_steps || remakes(state, before, after)
 }
 
 /// Whether tasks of the first specification must be replaced if the second one takes its place.

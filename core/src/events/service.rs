@@ -46,9 +46,25 @@ fn reason(before: &Service, after: &Service) -> String {
     {
         return scaling.reason.clone();
     }
+    if let Some(run) = after.runs.history.last() {
+        let known = before
+            .runs
+            .history
+            .last()
+            .filter(|it| it.number == run.number);
+        if known.is_none_or(|known| known.outcome != run.outcome) {
+            return run.to_string();
+        }
+        if known.is_some_and(|known| known.skipped != run.skipped) {
+            return format!("a due time was skipped: run {} has not ended", run.number);
+        }
+    }
     let text = match (before.rebalance, after.rebalance) {
         (None, Some(_)) => "rebalance started",
         (Some(_), None) => "rebalance ended",
+        _ if before.waiting && !after.waiting && !after.spec.pre_start.is_empty() => {
+            "it no longer waits for its pre_start steps"
+        }
         _ if before.waiting && !after.waiting => "the services that it depends on are ready",
         _ => "",
     };

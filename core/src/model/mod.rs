@@ -7,6 +7,7 @@
 mod autoscale;
 mod backup_mark;
 mod backup_schedule;
+mod calendar;
 mod certificate;
 mod check;
 mod cidr;
@@ -22,6 +23,7 @@ mod file_template;
 mod id;
 mod image;
 mod invalid;
+mod job_run;
 mod lifecycle;
 mod local_path;
 mod location;
@@ -32,6 +34,7 @@ mod network;
 mod node;
 mod normal;
 mod notifier;
+mod one_off;
 mod one_writer;
 mod operation;
 mod origins;
@@ -47,6 +50,7 @@ mod service;
 mod setting_places;
 pub mod settings;
 mod shared;
+mod sidecar;
 mod signal;
 mod stored_image;
 mod task;
@@ -54,6 +58,7 @@ mod template;
 mod text;
 mod time;
 mod tls;
+mod trigger_rules;
 mod update;
 mod validate;
 mod volume;
@@ -62,13 +67,14 @@ mod volume_report;
 pub use autoscale::{Autoscale, Scaling};
 pub use backup_mark::{BACKUP_LABEL, BackupMethod};
 pub use backup_schedule::{BackupFailure, BackupSchedule, GoodBackup};
+pub use calendar::Calendar;
 pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };
 pub use check::{Check, InvalidProbe, Probe};
 pub use cidr::{Cidr, InvalidCidr};
 pub use cluster::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
-pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, TaskSpec};
+pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
 pub use dependency::{Condition, Dependency};
 pub use deployment::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentState, Failure, NewDeployment,
@@ -86,6 +92,7 @@ pub use id::{
 };
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
+pub use job_run::{JobAction, JobOutcome, JobRun, JobRuns, JobStep};
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
 pub use local_path::{LocalKind, LocalPath, path_below};
 pub use location::{InvalidLocation, Location};
@@ -100,6 +107,7 @@ pub use node::{
     NodeStatus, Platform, PortProblem, Role, RuntimeKind, go_architecture,
 };
 pub use notifier::{Incident, Notifier};
+pub use one_off::{OneOff, OneOffCommand};
 pub use operation::{Operation, OperationAction, OperationKind, OperationPhase, OperationStep};
 pub use origins::{NAMESPACE_LABEL, Origins, is_of};
 pub use own_ports::{OwnPorts, PublishedPort};
@@ -120,12 +128,15 @@ pub use settings::{
     HealthTiming, InvalidRatio, LbConfig, LbPolicy, RestartCondition, RestartPolicy, Strategy,
     UnhealthyAction, UpdateConfig, UpdateOrder,
 };
+pub use settings::{Concurrency, MissedFires, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
 pub use stored_image::{
     Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, StoredImage,
 };
-pub use task::{ContainerStatus, Draining, RestartHistory, Task, TaskPort, TaskState, TaskStatus};
+pub use task::{
+    ContainerStatus, Draining, RestartHistory, SidecarStatus, Task, TaskPort, TaskState, TaskStatus,
+};
 pub use template::{InvalidTemplate, Part, Placeholder, template};
 pub use text::{cut, printable, printable_lines};
 pub use time::{Timestamp, Version};

@@ -10,11 +10,13 @@ use super::container::{ContainerSpec, TaskSpec};
 use super::dependency::Dependency;
 use super::file::FileKind;
 use super::id::{FileId, ServiceId};
+use super::job_run::JobRuns;
 use super::mode::ServiceMode;
 use super::network::ServiceAddress;
+use super::one_off::{OneOff, OneOffCommand};
 use super::origins::Origins;
 use super::ports::PortSpec;
-use super::settings::{LbConfig, UpdateConfig};
+use super::settings::{LbConfig, Triggers, UpdateConfig};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
 use super::tls::PortTls;
@@ -50,10 +52,13 @@ pub struct Service {
     /// The autoscaler's last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scaling: Option<Scaling>,
+    /// The runs of a job with triggers.
+    #[serde(skip_serializing_if = "JobRuns::is_empty")]
+    pub runs: JobRuns,
     /// Its addresses for containers, one for each of its networks. Empty with [`EndpointMode::Dnsrr`](super::EndpointMode::Dnsrr).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<ServiceAddress>,
-    /// Whether tasks of the current specification wait until the services that it depends on are ready.
+    /// Whether tasks of the current specification wait for the services that it depends on, or for its `pre_start` steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waiting: bool,
     /// Whether the service is being removed: its tasks stop, and it is deleted after the last one.
@@ -106,6 +111,9 @@ pub struct ServiceSpec {
     /// Present if the leader chooses the number of tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscale: Option<Autoscale>,
+    /// When a job runs.
+    #[serde(skip_serializing_if = "Triggers::is_empty")]
+    pub triggers: Triggers,
     /// What each task runs.
     #[serde(rename = "TaskTemplate")]
     pub task: Shared<TaskSpec>,
@@ -114,6 +122,12 @@ pub struct ServiceSpec {
     /// The services that must be ready before tasks of this specification start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<Dependency>,
+    /// Commands that must complete, in this order, before tasks of this specification start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_start: Vec<OneOffCommand>,
+    /// Present if this is a job that runs one command for another service. Only the leader sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub one_off: Option<OneOff>,
     /// How connections are balanced.
     #[serde(flatten)]
     pub lb: LbConfig,
@@ -172,6 +186,10 @@ impl ServiceSpec {
             task: self.task.in_effect(&self.ports).into(),
             docker_form: String::new(),
             origins: Origins::default(),
+            triggers: match self.is_triggered() {
+                true => self.triggers.in_effect(),
+                false => self.triggers.clone(),
+            },
             lb: self.lb.in_effect(),
             update: self.update.in_effect(),
             rollback: self.rollback.in_effect(),

@@ -90,7 +90,9 @@ impl ServiceSpec {
                 None => {}
             }
         }
+        self.validate_triggers()?;
         self.task.validate()?;
+        self.validate_sidecars()?;
         for dependency in &self.depends_on {
             if dependency.service == self.name {
                 return invalid(format!("service {} cannot depend on itself", self.name));
@@ -100,6 +102,7 @@ impl ServiceSpec {
         ports(&self.ports)?;
         self.validate_engine_network()?;
         self.validate_backup_marks()?;
+        self.validate_one_offs()?;
         for container in &self.task.containers {
             if let Some(check) = &container.check {
                 check_port(&check.probe, &self.ports)?;
@@ -123,16 +126,13 @@ impl ServiceSpec {
 }
 
 impl TaskSpec {
-    /// Checks the template of a task.
+    /// Checks the template of a task, without its sidecars.
     ///
     /// # Errors
     /// As [`ServiceSpec::validate`].
     pub fn validate(&self) -> Result<(), InvalidSpec> {
-        let [container] = self.containers.as_slice() else {
-            return invalid(format!(
-                "a task has exactly one container, not {}",
-                self.containers.len()
-            ));
+        let Some(container) = self.container() else {
+            return invalid("a task needs a container".to_owned());
         };
         container.validate()?;
         let (limits, reservations) = (&self.resources.limits, &self.resources.reservations);

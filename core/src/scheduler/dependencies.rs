@@ -6,6 +6,8 @@
 //!
 //! A new service waits too, and so does a paused update that is continued. A rollback does not wait.
 //!
+//! The `pre_start` steps of a service run during the same wait, once its dependencies are ready (`core::one_off`).
+//!
 //! # Failures
 //!
 //! | event | effect |
@@ -22,15 +24,28 @@ use std::collections::BTreeSet;
 use super::eligible::wanted;
 use crate::command::Command;
 use crate::model::{Condition, Dependency, Service, ServiceId, Task, TaskState};
+use crate::one_off::steps;
+use crate::random::Random;
 use crate::restart_policy::is_over;
 use crate::state::State;
 
-/// Ends the wait of a service whose dependencies are all ready.
+/// Ends the wait of a service whose dependencies are all ready, and whose steps have completed.
 pub(crate) fn advance(state: &State, service: &Service) -> Option<Command> {
     (service.waiting && missing(state, service).is_none()).then(|| Command::EndWait {
         id: service.id.clone(),
         expected: service.spec_version,
     })
+}
+
+/// Starts the next `pre_start` step of a service whose dependencies are all ready, or ends the update of a failed step.
+pub(crate) fn run_steps(state: &State, service: &Service, random: &mut Random) -> Option<Command> {
+    if !service.waiting || service.spec.pre_start.is_empty() {
+        return None;
+    }
+    match steps::give_up(state, service) {
+        None if unready(state, service).is_none() => steps::start_next(state, service, random),
+        command => command,
+    }
 }
 
 /// Why the [first](is_first) tasks of a service must stay pending although a node could run them. This is the same for
@@ -41,9 +56,12 @@ pub(crate) fn holds_back(state: &State, service: &ServiceId) -> Option<String> {
 }
 
 /// Whether a task is the first one in its slot. All others are replacements, or add to an earlier version that has
-/// already started.
+/// already started. A task that would run ahead of its `pre_start` steps also counts as first.
 pub(crate) fn is_first(state: &State, task: &Task) -> bool {
     let service = state.service(&task.service);
+    if service.is_some_and(|service| is_ahead_of_steps(state, service, task)) {
+        return true;
+    }
     let is_job = service.is_some_and(|service| service.spec.mode.is_job());
     let has_started =
         |other: &Task| other.spec_version == task.spec_version && other.node.is_some();
@@ -56,8 +74,23 @@ pub(crate) fn is_first(state: &State, task: &Task) -> bool {
     !others.any(|other| other.id != task.id && (!is_job || other.spec_version == task.spec_version))
 }
 
-/// Why the service must wait; `None` if all its dependencies are ready.
+/// Whether a task has a version whose steps have not completed. A replacement gets that version if no earlier one works.
+fn is_ahead_of_steps(state: &State, service: &Service, task: &Task) -> bool {
+    // If only the steps have changed, the task is equal to those that have run before.
+    let has_run = |other: &Task| other.node.is_some() && !service.is_outdated(other);
+    service.waiting
+        && !service.spec.pre_start.is_empty()
+        && task.spec_version == service.spec_version
+        && !state.tasks_of(&service.id).any(has_run)
+}
+
+/// Why the service must wait.
 fn missing(state: &State, service: &Service) -> Option<String> {
+    unready(state, service).or_else(|| steps::missing(state, service))
+}
+
+/// `None` if all dependencies of the service are ready.
+fn unready(state: &State, service: &Service) -> Option<String> {
     let mut dependencies = service.spec.depends_on.iter();
     dependencies.find_map(|dependency| check(state, dependency).err())
 }

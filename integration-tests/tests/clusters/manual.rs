@@ -48,6 +48,10 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
+        "docs/sidecars.md",
+        DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
+    ),
+    (
         "docs/images.md",
         DoesNotRun("needs an engine on the reader's computer: `from_source` pushes and builds"),
     ),
@@ -61,6 +65,16 @@ const PAGES: &[(&str, Example)] = &[
     (
         "docs/aws/cli.md",
         DoesNotRun("needs AWS: `aws::moto` tries the policies that it installs"),
+    ),
+    (
+        "docs/schedules.md",
+        DoesNotRun("waits for the night: `stacks::nightly_dump` runs its example every minute"),
+    ),
+    (
+        "docs/one-time-commands.md",
+        DoesNotRun(
+            "needs an application with migrations: `swarm::one_off` runs steps and commands",
+        ),
     ),
     (
         "docs/volume-backups.md",

@@ -6,10 +6,12 @@
 mod application;
 mod broken_release;
 mod lost_host;
+mod nightly_dump;
 mod order;
 mod patterns;
 mod removal;
 mod scheduled;
+mod sidecar;
 mod unchanged;
 
 use std::{fs, path::Path, thread, time::Duration, time::Instant};

@@ -20,6 +20,11 @@ const LATER: &[(u32, &Path)] = &[
     // `origins` of a service's `spec` and `previous_spec`.
     (2, &[4, 5, 15]),
     (2, &[4, 8, 15]),
+    // `pre_start` and `one_off` in the same places.
+    (2, &[4, 5, 320]),
+    (2, &[4, 8, 320]),
+    (2, &[4, 5, 321]),
+    (2, &[4, 8, 321]),
     // `defaults` of a service's `spec` and `previous_spec`, of tasks, and of the specifications that tasks share.
     (2, &[4, 5, 8, 200]),
     (2, &[4, 8, 8, 200]),
@@ -30,6 +35,12 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 8, 1, 210]),
     (2, &[5, 7, 1, 210]),
     (2, &[6, 1, 210]),
+    // `sidecar` of the containers in the same places, and tasks.status.container.sidecars
+    (2, &[4, 5, 8, 1, 300]),
+    (2, &[4, 8, 8, 1, 300]),
+    (2, &[5, 7, 1, 300]),
+    (2, &[6, 1, 300]),
+    (2, &[5, 12, 5, 300]),
     // Volume.is_per_node. It has no feature: only the end of format 1 sets it, when no older manager runs.
     (2, &[500, 6]),
     // node_volumes, volumes.identity and tasks.volume_identities
@@ -54,6 +65,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[120]),
     // tasks.private_ports. It has no feature: `apply` sets it only once schema 2 is in use.
     (2, &[5, 120]),
+    // services.runs, and `triggers` of a service's `spec` and `previous_spec`
+    (2, &[4, 340]),
+    (2, &[4, 5, 340]),
+    (2, &[4, 8, 340]),
     // backup_schedule
     (2, &[160]),
     // tasks.networks.mtu

@@ -19,7 +19,7 @@ record!(Dependency { service, condition });
 nested!(Dependency);
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
-    scaling;
+    runs, scaling;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(Rebalance { moves_left; started_at = started_at_ms });
@@ -35,12 +35,15 @@ record!(ServiceSpec {
     labels,
     mode,
     autoscale,
+    triggers,
     task,
     ports,
     lb,
     update,
     rollback,
     depends_on,
+    pre_start,
+    one_off,
     docker_form,
     origins
 });

@@ -1,7 +1,7 @@
 //! Random specifications of services and their tasks. The large ones are boxed, because those of a whole snapshot
 //! would overflow the stack of a test.
 
-use swarmlet_core::model::{LocalKind as Kind, LocalPath};
+use swarmlet_core::model::{LocalKind as Kind, LocalPath, OneOff, OneOffCommand};
 
 use super::*;
 
@@ -52,6 +52,31 @@ fn local_path() -> impl Strategy<Value = LocalPath> {
         .boxed()
 }
 
+fn sidecar() -> impl Strategy<Value = Sidecar> {
+    let amounts = (resources(), resources());
+    let after = vec(dependency(), 0..2);
+    (
+        text(),
+        amounts,
+        option::of(log_driver()),
+        after,
+        any::<bool>(),
+    )
+        .prop_map(
+            |(name, (limits, reservations), log_driver, after, may_complete)| Sidecar {
+                name,
+                resources: ResourceRequirements {
+                    limits,
+                    reservations,
+                },
+                log_driver,
+                after,
+                may_complete,
+            },
+        )
+        .boxed()
+}
+
 pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
     let list = || vec(text(), 0..3);
     let first = (text(), list(), list(), list(), labels());
@@ -69,8 +94,9 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
         vec(platform(), 0..3),
         engine_options(),
     );
-    (first, second, option::of(stored_image::content()))
-        .prop_map(|(first, second, stored_image)| {
+    let third = (option::of(stored_image::content()), option::of(sidecar()));
+    (first, second, third)
+        .prop_map(|(first, second, (stored_image, sidecar))| {
             let (image, entrypoint, args, env, labels) = first;
             let (files, health, registry_auth, check, settings, platforms, engine) = second;
             let (mounts, secrets, configs, local) = files;
@@ -88,6 +114,7 @@ pub(super) fn container() -> impl Strategy<Value = ContainerSpec> {
                 registry_auth,
                 stored_image,
                 check,
+                sidecar,
                 settings,
                 platforms,
                 engine,
@@ -160,9 +187,9 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
     (
         (text(), text(), origins()),
         labels(),
-        (service_mode(), lifecycle::autoscale()),
+        (service_mode(), lifecycle::autoscale(), group::<Triggers>()),
         task_spec(),
-        (vec(port_spec(), 0..3), vec(dependency(), 0..3)),
+        (vec(port_spec(), 0..3), vec(dependency(), 0..3), one_offs()),
         group::<LbConfig>(),
         group::<UpdateConfig>(),
         group::<UpdateConfig>(),
@@ -171,9 +198,9 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
             |(
                 (name, docker_form, origins),
                 labels,
-                (mode, autoscale),
+                (mode, autoscale, triggers),
                 task,
-                (ports, depends_on),
+                (ports, depends_on, (pre_start, one_off)),
                 lb,
                 update,
                 rollback,
@@ -183,11 +210,14 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     labels,
                     mode,
                     task: task.into(),
+                    triggers,
                     ports,
                     lb,
                     update,
                     rollback,
                     depends_on,
+                    pre_start,
+                    one_off,
                     docker_form,
                     origins,
                     autoscale,
@@ -200,6 +230,28 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
 fn origins() -> impl Strategy<Value = Origins> {
     (btree_map(text(), any::<u64>(), 0..3), vec(text(), 0..3))
         .prop_map(|(by_hand, from_file)| Origins { by_hand, from_file })
+}
+
+fn one_offs() -> BoxedStrategy<(Vec<OneOffCommand>, Option<OneOff>)> {
+    let (words, word) = (|| vec(text(), 0..3), || proptest::option::of(text()));
+    let texts = ((words(), words(), words()), (word(), word(), word()));
+    let command = (texts, any::<Option<bool>>()).prop_map(
+        |(((entrypoint, args, env), (image, user, workdir)), privileged)| OneOffCommand {
+            image,
+            entrypoint,
+            args,
+            env,
+            user,
+            workdir,
+            privileged,
+        },
+    );
+    let mark = any::<(u128, u64, Option<u32>)>().prop_map(|(parent, version, step)| OneOff {
+        parent: ServiceId::from_random(parent),
+        version: Version(version),
+        step,
+    });
+    (vec(command, 0..3), proptest::option::of(mark)).boxed()
 }
 
 fn dependency() -> impl Strategy<Value = Dependency> {

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_compose::Stack;
-use swarmlet_core::model::{ContainerSpec, Service};
+use swarmlet_core::model::{ContainerSpec, Service, TaskSpec};
+use swarmlet_proto::clock::now;
 
 use crate::args::DryRunFlags;
+use crate::output::next_runs;
 
 /// Prints the notes for a plan, and if a service is new or gets other mounts: users then look for the data in their own
 /// directories. `existing` are the running services by their names.
@@ -13,6 +15,8 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
     let (mut is_due, mut earlier) = (plan.dry_run, Vec::new());
     for service in &stack.services {
         let old = existing.get(&service.spec.name);
+        let sidecars = old.map(|old| places_of_sidecars(&old.spec.task));
+        is_due |= sidecars != Some(places_of_sidecars(&service.spec.task));
         let old = old.and_then(|old| old.spec.task.container());
         let (Some(old), Some(new)) = (old, service.spec.task.container()) else {
             is_due = true;
@@ -29,11 +33,22 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
     for note in stack.notes.iter().filter(|_| is_due) {
         eprintln!("{note}");
     }
+    for spec in stack.services.iter().map(|service| &service.spec) {
+        let old = existing.get(&spec.name);
+        let is_news = old.is_none_or(|old| old.spec.triggers != spec.triggers);
+        if let Some(times) = next_runs(spec, now()).filter(|_| is_news || plan.dry_run) {
+            eprintln!("{times}");
+        }
+    }
     for name in earlier {
         eprintln!(
             "service {name} mounts its relative paths as version 0.1 did, until a deployment replaces its tasks"
         );
     }
+}
+
+fn places_of_sidecars(task: &TaskSpec) -> Vec<BTreeSet<(&str, &str)>> {
+    task.containers.iter().skip(1).map(places).collect()
 }
 
 /// The targets of the mounts and secrets, with their sources.
