@@ -40,6 +40,7 @@ mod body;
 mod certificates;
 mod client;
 mod dial;
+mod exchange;
 mod forward;
 mod handshake;
 mod headers;

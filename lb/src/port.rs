@@ -6,6 +6,7 @@
 //! choice.
 
 mod endpoint;
+mod finished;
 mod state;
 mod times;
 mod wait;
@@ -29,6 +30,7 @@ use self::{
 };
 pub(crate) use self::{
     endpoint::{Endpoint, Lease, find_removed},
+    finished::Finished,
     wait::{Presence, Wait},
 };
 use crate::{

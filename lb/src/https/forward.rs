@@ -14,6 +14,7 @@ use hyper::{
 use super::{
     body::{Download, Upload},
     dial::Dial,
+    exchange::Exchange,
     headers, lock,
     pool::Link,
     refusal::Refusal,
@@ -69,7 +70,13 @@ async fn forward(session: &Arc<Session>, request: Request<Incoming>) -> Result<R
     headers::to_endpoint(&mut head, &host, &session.forwarded_for, length)?;
     let upgrade = head.extensions.remove::<OnUpgrade>();
     let upgrade = upgrade.filter(|_| head.headers.contains_key(UPGRADE));
-    let (response, link) = send(session, port, Request::from_parts(head, body)).await?;
+    let mut exchange = Exchange::default();
+    let sent = send(session, port, Request::from_parts(head, body), &mut exchange).await;
+    if matches!(sent, Err(Refusal::Response(_))) {
+        exchange.note_failure();
+    }
+    let (response, link) = sent?;
+    exchange.note_answer(response.status());
 
     let (mut head, body) = response.into_parts();
     headers::to_client(&mut head)?;
@@ -96,6 +103,7 @@ async fn send(
     session: &Session,
     port: &Arc<Port>,
     mut request: Request<Upload>,
+    exchange: &mut Exchange,
 ) -> Result<(Response<Incoming>, Link), Refusal> {
     let worker = &session.client.worker;
     let mut dial = Dial::new(&worker.shared, port, session.addresses);
@@ -114,6 +122,7 @@ async fn send(
             continue;
         };
         dial.end_wait();
+        exchange.note_sent(lease.endpoint());
         link.wire.lend(lease, &session.client);
         let copy = is_kept.then(|| repeatable(&request)).flatten();
         let mut error = match link.sender.try_send_request(request).await {
