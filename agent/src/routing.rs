@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use swarmlet_core::endpoints::{Endpoint, EndpointState, Https, ListenAddress, Table};
+use swarmlet_core::endpoints::{Endpoint, EndpointState, Https, ListenAddress, Split, Table};
 use swarmlet_core::model::{LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, TaskId};
+use swarmlet_core::release::Counted;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -46,6 +47,8 @@ pub struct RoutedTable {
     pub listeners: Vec<RoutedListener>,
     /// What listeners with TLS need.
     pub https: Https,
+    /// The services whose traffic is divided between two versions.
+    pub splits: Vec<Split>,
 }
 
 /// A published port.
@@ -99,6 +102,8 @@ pub struct SinkReport {
     pub draining: BTreeMap<TaskId, u64>,
     /// Published ports that the balancer cannot serve.
     pub port_problems: Vec<PortProblem>,
+    /// What the versions of each release have served.
+    pub counted: Vec<Counted>,
 }
 
 /// Returns the table as seen by `node`. Its own tasks are reached at their containers' addresses, other tasks through
@@ -150,6 +155,7 @@ pub(crate) fn route(
         is_confirmed: false,
         listeners,
         https: table.https.clone(),
+        splits: table.splits.clone(),
     }
 }
 

@@ -23,6 +23,7 @@ use swarmlet_proto::v1::local_balancer_client::LocalBalancerClient;
 use swarmlet_proto::v1::local_client::LocalClient;
 use swarmlet_proto::v1::logs_client::LogsClient;
 use swarmlet_proto::v1::notifications_client::NotificationsClient;
+use swarmlet_proto::v1::releases_client::ReleasesClient;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -171,6 +172,11 @@ impl Client {
     /// Client for notifications.
     pub(crate) fn notifications(&self) -> NotificationsClient<Channel> {
         NotificationsClient::new(self.channel.clone())
+    }
+
+    /// The API of canary and blue-green updates.
+    pub(crate) fn releases(&self) -> ReleasesClient<Channel> {
+        ReleasesClient::new(self.channel.clone())
     }
 
     /// Client for commands in containers.

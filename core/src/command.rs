@@ -306,6 +306,8 @@ pub enum Command {
         /// The reason.
         message: String,
     },
+    /// Records the counts of a canary or of a blue-green update, or begins its next phase.
+    StepRelease(Box<crate::model::ReleaseStep>),
     /// Ends the wait of a service whose dependencies are ready.
     EndWait {
         /// The service.

@@ -70,6 +70,7 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         // In the table of settings.
         lb: _,
         update: _,
+        release: _,
         rollback: _,
         docker_form,
         origins,

@@ -20,7 +20,7 @@ use crate::model::settings::Group;
 use crate::model::{
     Attachment, Autoscale, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec,
     FileKind, FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig,
-    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, Resources, RestartPolicy,
+    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, ReleaseConfig, Resources, RestartPolicy,
     Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, UpdateConfig,
 };
 
@@ -121,6 +121,7 @@ pub struct ServiceSettings {
     pub no_check: bool,
     pub lb: LbConfig,
     pub update: UpdateConfig,
+    pub release: ReleaseConfig,
     pub rollback: UpdateConfig,
 }
 
@@ -210,6 +211,7 @@ impl ServiceEdit {
         autoscale::edit(&mut spec.autoscale, set)?;
         spec.lb.set(&set.lb);
         set_update(&mut spec.update, &set.update);
+        set_release(&mut spec.release, &set.release);
         set_update(&mut spec.rollback, &set.rollback);
         Ok(())
     }
@@ -224,6 +226,7 @@ impl ServiceEdit {
             Section::Restart => &mut self.set.restart,
             Section::Lb => &mut self.set.lb,
             Section::Update => &mut self.set.update,
+            Section::Release => &mut self.set.release,
             Section::Rollback => &mut self.set.rollback,
         }
     }
@@ -370,6 +373,14 @@ fn set_update(config: &mut UpdateConfig, given: &UpdateConfig) {
     if given.parallelism.is_some() || given.order.is_some() {
         config.min_healthy_percent = None;
         config.max_percent = None;
+    }
+    config.set(given);
+}
+
+/// A canary and blue-green exclude each other. An edit that asks for one therefore removes the other.
+fn set_release(config: &mut ReleaseConfig, given: &ReleaseConfig) {
+    if given.percent().is_some() {
+        (config.strategy, config.canary) = (None, None);
     }
     config.set(given);
 }

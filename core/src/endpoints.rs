@@ -19,6 +19,7 @@
 mod containers;
 mod https;
 mod identity;
+mod split;
 mod successor;
 
 use std::net::{IpAddr, SocketAddr};
@@ -32,6 +33,7 @@ use crate::state::State;
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
 pub use https::{Https, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
+pub use split::Split;
 
 /// The weight of every endpoint for now: all tasks of a service are equal.
 const WEIGHT: u32 = 1;
@@ -49,6 +51,8 @@ pub struct Table {
     pub networks: Vec<NetworkTable>,
     /// What listeners with TLS need.
     pub https: Https,
+    /// The services whose traffic is divided between two versions.
+    pub splits: Vec<Split>,
 }
 
 /// Where clients connect. Only listeners with TLS can share one.
@@ -136,6 +140,7 @@ pub fn derive(state: &State) -> Table {
         listeners,
         relays: containers::relays(state),
         networks: containers::networks(state),
+        splits: split::derive(state),
     }
 }
 
@@ -174,6 +179,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port))
         .collect();
     endpoints.sort_by(|a, b| a.task.cmp(&b.task));
+    split::hold_back(state, service, port, &mut endpoints);
     let is_served = endpoints
         .iter()
         .any(|one| one.state == EndpointState::Ready);

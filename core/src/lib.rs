@@ -18,6 +18,7 @@
 //!   are ready.
 //! - [`volumes`] decides where the data of a volume is.
 //! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
+//! - [`release`] decides whether a canary or a blue-green update goes on, or is taken back.
 //! - [`drain`] decides when a task may stop.
 //! - [`operations`] decides the phases of backups, restores and moves of volumes.
 //! - [`rebalance`] decides which tasks move.
@@ -103,6 +104,7 @@ pub mod random;
 pub mod rebalance;
 pub mod recovery;
 pub mod rejoin;
+pub mod release;
 mod removal;
 pub mod rerun;
 pub mod restart_policy;

@@ -88,6 +88,14 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::PutNotifier(_))),
     },
     Feature {
+        name: "a canary or a blue-green update",
+        schema: 2,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => !spec.release.is_empty(),
+            _ => matches!(asked, Asked::Command(Command::StepRelease(_))),
+        },
+    },
+    Feature {
         name: "a schedule of backups",
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),

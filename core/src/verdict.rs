@@ -175,8 +175,16 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
         let tasks = case.tally.newest.iter().copied();
         let unnamed = data_warnings::unnamed_volumes(&service.spec, tasks);
         report.warnings.extend(unnamed);
+        let unproven = crate::release::warning(service).filter(|_| is_recent(ended, goal));
+        report.warnings.extend(unproven);
     }
     report
+}
+
+/// Whether an update has completed during the wait.
+fn is_recent(status: Option<&UpdateStatus>, goal: &Goal) -> bool {
+    let completed = status.and_then(|status| status.completed_at);
+    goal.aim == Aim::Update && completed.is_some_and(|at| at >= goal.since)
 }
 
 /// The reason, in Docker's words, if an update ended without being completed.
@@ -195,6 +203,15 @@ fn update_failure(
         _ => return None,
     };
     let name = &service.spec.name;
+    if let Some(release) = service.release().filter(|one| !one.reason.is_empty())
+        && status.state == UpdateState::RollbackCompleted
+    {
+        return Some(Failure {
+            service: name.clone(),
+            reason: format!("service {name} rolled back: {}", release.reason),
+            task: status.failed_task.clone(),
+        });
+    }
     let cause = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
         Some(task) => format!("{}: {}", task.name(), tally::error_of(task)),
         None => match Tally::of(state, service, Aim::Update)

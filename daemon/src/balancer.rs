@@ -49,6 +49,7 @@ mod outdated;
 mod owner;
 mod process;
 mod retired;
+mod splits;
 mod translate;
 mod unit;
 

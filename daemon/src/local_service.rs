@@ -48,6 +48,10 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
             any(gate::control).with_state(views.clone()),
         )
         .route(
+            "/swarmlet.v1.Releases/{method}",
+            any(gate::control).with_state(views.clone()),
+        )
+        .route(
             "/swarmlet.v1.VolumeData/{method}",
             any(gate::control).with_state(views.clone()),
         )

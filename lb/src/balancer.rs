@@ -263,6 +263,7 @@ impl Balancer {
         self.hosts.take_over(&table, &self.shared, &self.weak);
         let closes_ports = self.close_unlisted(&table);
         self.update(&table);
+        self.set_splits(&table);
         self.version = table.version;
         // A balancer that shuts down still learns which endpoints drain:
         // connections that it has accepted may not have chosen an endpoint yet, and
@@ -287,6 +288,19 @@ impl Balancer {
             version: self.version,
             port_errors: self.told_errors.clone(),
         })
+    }
+
+    fn set_splits(&self, table: &Table) {
+        let before = self.shared.splits.load_full();
+        if before.is_empty() && table.splits.is_empty() {
+            return;
+        }
+        let splits = Arc::new(before.next(&table.splits));
+        self.shared.splits.store(Arc::clone(&splits));
+        for (listener, port) in self.published.values().flat_map(Published::listeners) {
+            port.set_splits(&splits, listener);
+        }
+        self.chooser.renew_splits();
     }
 
     /// Closes the ports that the table does not list. Returns whether there were any.
@@ -438,6 +452,7 @@ impl Balancer {
                 .chain(removed)
                 .chain(self.chooser.leaving())
                 .collect(),
+            splits: self.shared.splits.load().counts(),
             extension: None,
         }
     }

@@ -121,6 +121,7 @@ impl Chooser {
                     Arc::new(Endpoint::new(shared.next_key(), listen, listed, events))
                 })
             }));
+            port.set_splits(&shared.splits.load(), &listener);
             let listener = Arc::new(listener);
             after.insert(listen, Known { listener, port });
         }
@@ -155,6 +156,16 @@ impl Chooser {
         };
         let known = find(to.port()).or_else(|| find(ListenAddress::ALL_PORTS))?;
         Some(Arc::clone(&known.port))
+    }
+
+    /// Applies the splits of a new table of the balancer.
+    pub(crate) fn renew_splits(&self) {
+        // An update at the same moment could otherwise keep the earlier splits.
+        let _updating = self.0.removed();
+        let (splits, ports) = (self.0.shared.splits.load_full(), self.0.ports.load_full());
+        for known in ports.values() {
+            known.port.set_splits(&splits, &known.listener);
+        }
     }
 
     /// Endpoints that are draining, or have left the table but still have connections.
@@ -220,6 +231,9 @@ impl Attempt {
         let key = lease.counted.endpoint().key;
         self.tried.push(key);
         lease.counted.count_failure();
+        if matches!(failure, Failure::Refused) {
+            lease.counted.endpoint().compare_refusal();
+        }
         let outcome = failure.outcome()?;
         let target = self.port.observe(key, outcome, &failure.to_string())?;
         let (port, shared) = (Arc::clone(&self.port), Arc::clone(&self.chooser.0.shared));
@@ -246,6 +260,11 @@ impl Lease {
             to_endpoint,
             to_client,
         });
+    }
+
+    /// Records that the endpoint has reset the connection.
+    pub fn count_reset(&self) {
+        self.counted.endpoint().compare_reset();
     }
 
     /// Says whether a drain must wait for the connection from now on.

@@ -7,6 +7,7 @@
 
 mod endpoint;
 mod finished;
+mod split;
 mod state;
 mod times;
 mod wait;
@@ -31,6 +32,7 @@ use self::{
 pub(crate) use self::{
     endpoint::{Endpoint, Lease, find_removed},
     finished::Finished,
+    split::Splits,
     wait::{Presence, Wait},
 };
 use crate::{
@@ -97,6 +99,7 @@ impl Port {
                 endpoints: Vec::new(),
                 tracked: HashMap::new(),
                 gap: Gap::default(),
+                groups: None,
             }),
         }
     }

@@ -113,6 +113,9 @@ pub(crate) fn note_failure(
         "connect failed"
     );
     lease.count_failure();
+    if error.outcome() == Some(Outcome::Refused) {
+        endpoint.compare_refusal();
+    }
     if way == Way::Direct && error.outcome().is_some() {
         endpoint.note_direct_failure(lease.proxy_protocol(), lease.begun());
     }

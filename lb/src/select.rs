@@ -130,6 +130,11 @@ impl Rotation {
             .or_else(|| self.take_retry(|member| member.is_ready() && !tried.contains(&member.key)))
     }
 
+    /// Chooses the next of these endpoints. Returns `None` if none of them is healthy.
+    pub(crate) fn choose_among(&mut self, keys: &[EndpointKey]) -> Option<EndpointKey> {
+        self.take_turn(|member| member.is_healthy() && keys.contains(&member.key))
+    }
+
     /// Whether fewer than half of the ready endpoints are left. Then the cause
     /// is more likely this node's network than the endpoints, and the remaining
     /// endpoints would be overloaded. So ejections are ignored.

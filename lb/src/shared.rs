@@ -18,7 +18,7 @@ use crate::{
     budget::Budget,
     event::Hub,
     extension::{Connecting, Extension},
-    port::Endpoint,
+    port::{Endpoint, Splits},
     room::Room,
     select::EndpointKey,
     settings::{AccessLogState, InForce, Settings, SilenceLimits},
@@ -41,6 +41,8 @@ pub(crate) struct Shared {
     /// How long connections may be silent.
     silence: ArcSwap<SilenceLimits>,
     pub(crate) access: ArcSwapOption<Log>,
+    /// The splits of the current table, for published ports and for the chooser.
+    pub(crate) splits: ArcSwap<Splits>,
     /// Number of connections missing in the access log, including earlier log files.
     access_log_dropped: Arc<AtomicU64>,
     /// Maximum number of client connections if the settings do not specify it.
@@ -78,6 +80,7 @@ impl Shared {
             sources: Arc::new(Sources::new(defaults.per_source)),
             silence: ArcSwap::default(),
             access: ArcSwapOption::empty(),
+            splits: ArcSwap::default(),
             access_log_dropped: Arc::default(),
             default_connections,
             tasks: TaskTracker::new(),

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{settings::InForce, table::ListenAddress};
+use crate::{settings::InForce, table::{ListenAddress, SplitCounts}};
 
 /// The balancer has applied a table: every new connection uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +95,9 @@ pub struct Summary {
     /// Endpoints that the table marks as draining, and endpoints that are no longer in the
     /// table but still have connections. Those of the extension's services are included.
     pub leaving: Vec<RemovedEndpoint>,
+    /// The counts of each of the table's splits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub splits: Vec<SplitCounts>,
     /// What the process's extension reports; `None` if there is no extension.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extension: Option<serde_json::Value>,

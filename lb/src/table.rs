@@ -3,6 +3,7 @@
 //! A table is always complete. The balancer computes the differences itself, so
 //! that a lost or repeated message can never leave a partial change.
 
+mod split;
 mod tls;
 
 use std::{
@@ -13,6 +14,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+pub use self::split::{GroupCounts, Split, SplitCounts};
 pub use self::tls::{Certificate, Redirect, Tls};
 use crate::{network::Network, proxy};
 
@@ -43,6 +45,9 @@ pub struct Table {
     /// Ports that redirect from HTTP to HTTPS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub redirects: Vec<Redirect>,
+    /// Groups of endpoints that share the traffic of their listeners, and are compared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub splits: Vec<Split>,
 }
 
 /// A host with one or more endpoints.

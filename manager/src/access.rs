@@ -119,6 +119,7 @@ const RULES: [(&str, Callers); 83] = [
     ),
     ("/swarmlet.v1.Notifications/SetNotifyUrl", Callers::Managers),
     ("/swarmlet.v1.Notifications/TestNotifier", Callers::Managers),
+    ("/swarmlet.v1.Releases/PromoteService", Callers::Managers),
     ("/swarmlet.v1.Peer/AddVoter", Callers::Managers),
     ("/swarmlet.v1.Peer/ReadVersion", Callers::Managers),
     ("/swarmlet.v1.Peer/RemoveVoter", Callers::Managers),

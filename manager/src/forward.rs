@@ -81,7 +81,7 @@ const VOTER_WAIT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Services that only the leader answers.
-const LEADER_ONLY: [&str; 9] = [
+const LEADER_ONLY: [&str; 10] = [
     "/swarmlet.v1.BackupSchedules/",
     "/swarmlet.v1.Ca/",
     "/swarmlet.v1.Cleanup/",
@@ -91,6 +91,7 @@ const LEADER_ONLY: [&str; 9] = [
     "/swarmlet.v1.Notifications/",
     "/swarmlet.v1.Peer/AddVoter",
     "/swarmlet.v1.Peer/RemoveVoter",
+    "/swarmlet.v1.Releases/",
 ];
 
 /// State of the forwarding middleware.

@@ -30,6 +30,7 @@ use swarmlet_proto::v1::logs_server::LogsServer;
 use swarmlet_proto::v1::notices_server::NoticesServer;
 use swarmlet_proto::v1::notifications_server::NotificationsServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
+use swarmlet_proto::v1::releases_server::ReleasesServer;
 use swarmlet_proto::v1::restores_server::RestoresServer;
 use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 
@@ -298,6 +299,7 @@ impl Manager {
             .add_service(DispatcherServer::new(dispatcher))
             .add_service(CleanupServer::new(CleanupService(inner.raft.clone())))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
+            .add_service(ReleasesServer::new(self.control()))
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(inner.exec.clone()))
@@ -331,6 +333,7 @@ impl Manager {
             .add_service(BackupSchedulesServer::new(ScheduleService(
                 self.inner.raft.clone(),
             )))
+            .add_service(ReleasesServer::new(self.control()))
             .add_service(self.notifications_server())
             .add_service(self.logs_server())
             .add_service(ExecServer::new(self.inner.exec.clone()))
@@ -417,13 +420,16 @@ impl Manager {
 
     /// The control API, the same on the cluster port and on the local socket.
     fn control_server(&self) -> ControlServer<ControlService> {
-        ControlServer::new(ControlService {
+        ControlServer::new(self.control()).max_decoding_message_size(REQUEST_LIMIT_BYTES)
+    }
+
+    fn control(&self) -> ControlService {
+        ControlService {
             raft: self.inner.raft.clone(),
             volatile: self.inner.volatile.clone(),
             features: self.inner.features,
             resolve_image: self.inner.resolve_image.clone(),
-        })
-        .max_decoding_message_size(REQUEST_LIMIT_BYTES)
+        }
     }
 
     /// The notifications, the same on the cluster port and on the local socket.

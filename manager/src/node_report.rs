@@ -11,9 +11,10 @@ use std::time::Instant;
 use prost::Message;
 use swarmlet_core::diagnosis::{MAX_FAILING, Observation};
 use swarmlet_core::model::{
-    ContainerStatus, NodeDescription, NodeId, PortProblem, TaskId, TaskStatus, Timestamp,
+    ContainerStatus, NodeDescription, NodeId, PortProblem, Served, TaskId, TaskStatus, Timestamp,
     VolumeList, cut,
 };
+use swarmlet_core::release::Counted;
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::{LenientReader, Malformed};
 use swarmlet_proto::v1;
@@ -96,6 +97,8 @@ pub(crate) struct TableReport {
     pub(crate) draining: BTreeMap<TaskId, u64>,
     /// Published ports that the node cannot serve.
     pub(crate) port_problems: Vec<PortProblem>,
+    /// What the versions of each release have served.
+    pub(crate) counted: Vec<Counted>,
 }
 
 /// Reports of several nodes.
@@ -239,10 +242,17 @@ pub(crate) fn table(reader: &LenientReader, report: v1::TableReport) -> TableRep
             PortProblem::MAX_REASON_BYTES,
         );
     }
+    let counted = report.counted.into_iter().take(MAX_PORTS);
+    let mut counted: Vec<Counted> = reader.list("counted", counted);
+    for one in &mut counted {
+        one.counts.new.slower.truncate(Served::BOUNDS);
+        one.counts.old.slower.truncate(Served::BOUNDS);
+    }
     TableReport {
         version: report.version,
         draining: draining.collect(),
         port_problems,
+        counted,
     }
 }
 
@@ -259,6 +269,7 @@ impl From<&TableReport> for v1::TableReport {
             version: report.version,
             draining: draining.collect(),
             port_problems: report.port_problems.iter().map(Into::into).collect(),
+            counted: report.counted.iter().map(Into::into).collect(),
         }
     }
 }

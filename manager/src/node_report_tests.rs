@@ -37,6 +37,11 @@ fn table(version: u64) -> TableReport {
             protocol: Protocol::Tcp,
             reason: "address in use".to_owned(),
         }],
+        counted: vec![swarmlet_core::release::Counted {
+            service: swarmlet_core::model::ServiceId::from_random(1),
+            round: swarmlet_core::model::Version(version),
+            counts: Default::default(),
+        }],
     }
 }
 

@@ -104,7 +104,9 @@ impl Outbound {
         match target {
             Target::Service(address) => self.serve_service(client, &source, address).await,
             Target::Task { node, end } => match self.connect_remote(&source, &node, end).await {
-                Ok(link) => carry_remote(client, link, |_, _| {}).await,
+                Ok(link) => {
+ carry_remote(client, link, |_, _| {}).await;
+ }
                 Err(_) => socket::reset(client),
             },
             Target::Resolver => {
@@ -117,8 +119,14 @@ impl Outbound {
 
     async fn serve_service(self: &Arc<Self>, client: TcpStream, source: &End, to: SocketAddrV4) {
         match self.connect_peer(source, to).await {
-            Some(Path::Local(server)) => return carry_local(client, server, |_, _| {}).await,
-            Some(Path::Remote(link)) => return carry_remote(client, link, |_, _| {}).await,
+            Some(Path::Local(server)) => {
+ carry_local(client, server, |_, _| {}).await;
+ return;
+ }
+            Some(Path::Remote(link)) => {
+ carry_remote(client, link, |_, _| {}).await;
+ return;
+ }
             None => {}
         }
         let Some((path, lease)) = self.connect_service(&client, source, to).await else {
@@ -137,7 +145,11 @@ impl Outbound {
         };
         tokio::select! {
             biased;
-            () = carried => {}
+            was_reset = carried => {
+                if was_reset {
+                    lease.count_reset();
+                }
+            }
             never = activity.watch() => match never {},
         }
     }
@@ -298,25 +310,37 @@ fn find<'a>(
     }
 }
 
+/// Returns whether the server has reset the connection. A client that has done so has no peer any more.
 async fn carry_local(
     mut client: TcpStream,
     mut server: TcpStream,
     moved: impl FnMut(usize, usize),
-) {
-    if forward(&mut client, &mut server, moved).await.is_err() {
-        socket::reset(client);
-        socket::reset(server);
+) -> bool {
+    if forward(&mut client, &mut server, moved).await.is_ok() {
+        return false;
     }
+    let is_connected = client.peer_addr().is_ok();
+    socket::reset(client);
+    socket::reset(server);
+    is_connected
 }
 
-async fn carry_remote(mut client: TcpStream, mut link: Link, moved: impl FnMut(usize, usize)) {
+/// Returns the same as [`carry_local`].
+async fn carry_remote(
+    mut client: TcpStream,
+    mut link: Link,
+    moved: impl FnMut(usize, usize),
+) -> bool {
     match carry(&mut client, &mut *link.stream, moved).await {
         Ok(Ended::Closed) => link.give_back(),
         Ok(Ended::Reset) => {
+            let is_connected = client.peer_addr().is_ok();
             socket::reset(client);
             link.give_back();
+            return is_connected;
         }
         // The link is closed, which the other relay takes for a reset as well.
         Err(_) => socket::reset(client),
     }
+    false
 }

@@ -27,6 +27,7 @@ mod placement;
 mod ports;
 mod problem;
 mod raw;
+mod release;
 mod restoration;
 mod service;
 #[rustfmt::skip]

@@ -67,6 +67,7 @@ const fn variants() -> usize {
             | Command::RollbackService { .. }
             | Command::SetUpdateStatus { .. }
             | Command::EndWait { .. }
+            | Command::StepRelease(_)
             | Command::CreateTask { .. }
             | Command::AssignTask { .. }
             | Command::ExplainTask { .. }
@@ -89,7 +90,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    60
+    61
 }
 
 #[test]

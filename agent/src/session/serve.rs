@@ -160,6 +160,7 @@ fn table_report(report: &SinkReport) -> v1::TableReport {
                 active,
             })
             .collect(),
+        counted: report.counted.iter().map(v1::Counted::from).collect(),
         port_problems: report
             .port_problems
             .iter()

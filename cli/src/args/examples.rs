@@ -68,6 +68,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("service scale", "web=5"),
     ("service rebalance", "web"),
     ("service update", "--image nginx:1.27 web"),
+    ("service promote", "web"),
     ("service rollback", "web"),
     ("service logs", "--follow --tail 20 web"),
     ("service rm", "web"),

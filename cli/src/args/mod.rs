@@ -68,7 +68,7 @@ pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
 pub(crate) use service::{
-    CreateArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs,
+    CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs,
     ServicePsArgs, ServiceRmArgs,
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};

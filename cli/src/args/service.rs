@@ -36,6 +36,8 @@ pub(crate) enum ServiceCommand {
     /// Settings without a flag stay unchanged; the defaults below apply only to new services. A
     /// change that affects the tasks replaces them, as configured by the --update-* flags.
     Update(Box<ServiceUpdateArgs>),
+    /// Let a canary go on, or switch a blue-green update to the new version
+    Promote(PromoteArgs),
     /// Roll back a service to the last version whose deployment completed
     Rollback(ServiceRollbackArgs),
     /// Show the logs of a service
@@ -185,6 +187,16 @@ pub(crate) struct RebalanceArgs {
     /// Id, beginning of an id, or name [default: all services]
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+}
+
+/// `service promote`.
+#[derive(Debug, Args)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    pub(crate) wait: WaitFlags,
+    /// Id, beginning of an id, or name
+    #[arg(value_name = "SERVICE")]
+    pub(crate) service: String,
 }
 
 /// `service rm`.

@@ -27,6 +27,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod notify;
 mod plan;
+mod promote;
 mod rebalance;
 mod registry_auth;
 pub(crate) mod role;

@@ -11,7 +11,7 @@ use swarmlet_proto::v1::update_service_request::Change as Asked;
 use super::node::warn_of_ports;
 use super::tasks::{Listing, filter_tasks};
 use super::{
-    Failures, check_filters, create, label_matches, logs, now, passes, plan, rebalance, update,
+    Failures, check_filters, create, label_matches, logs, now, passes, plan, promote, rebalance, update,
 };
 use crate::args::{
     ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
@@ -28,6 +28,7 @@ pub(crate) async fn run(command: ServiceCommand, client: &Client) -> Result<Exit
     match command {
         ServiceCommand::Create(args) => return create::create(&args, client).await,
         ServiceCommand::Update(args) => return update::update(&args, client).await,
+        ServiceCommand::Promote(args) => return promote::promote(&args, client).await,
         ServiceCommand::Rollback(args) => return update::rollback(&args, client).await,
         ServiceCommand::Logs(args) => return logs::service(args, client).await,
         ServiceCommand::Scale(args) => return scale(&args, client).await,

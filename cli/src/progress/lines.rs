@@ -25,6 +25,7 @@ pub(super) fn screen(layout: Layout, reports: &[Report]) -> Vec<String> {
 fn tasks_screen(report: &Report) -> Vec<String> {
     let progress = &report.progress;
     let mut lines: Vec<String> = rollback(progress).into_iter().collect();
+    lines.extend(progress.release.clone());
     lines.push(overall(progress));
     lines.extend(progress.job.map(|job| active(progress, job)));
     if progress.total <= MAX_SLOTS {
@@ -72,6 +73,7 @@ fn summary(report: &Report) -> String {
             format!("waits for {}", progress.waits_for.join(", "))
         }
         (_, Some(error)) => one_line(error),
+        _ if progress.release.is_some() => progress.release.clone().unwrap_or_default(),
         _ if progress.watching.is_some() => "verifying".to_owned(),
         _ if progress.job.is_some() && progress.running > 0 => "running".to_owned(),
         _ => "starting".to_owned(),
@@ -85,6 +87,9 @@ pub(super) fn changes(layout: Layout, last: Option<&Report>, report: &Report) ->
     let mut lines = Vec::new();
     if before.is_none_or(|before| before.rolling_back != now.rolling_back) {
         lines.extend(rollback(now));
+    }
+    if before.is_none_or(|before| before.release != now.release) {
+        lines.extend(now.release.clone());
     }
     // Most services of a stack do not change, and need only their verdict.
     let is_news = layout == Layout::Tasks || last.is_some() || report.verdict != Verdict::Converged;

@@ -115,6 +115,7 @@ fn cluster() -> Lists {
         slots: 3,
         failures: 0,
         failed_task: None,
+        release: None,
     });
     let mut web = service(3, "web", 3);
     web.created_at = Timestamp(2);

@@ -172,6 +172,7 @@ impl Applying<'_> {
             let version = version.spec_version;
             self.changed
                 .extend(update::end_wait(state, change, &id, version)?);
+            super::release::skip(state, change, &id);
         }
         self.services.push(id);
         self.note(changed, "service", &spec.name, action);

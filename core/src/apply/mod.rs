@@ -25,6 +25,7 @@ mod notifier;
 mod operation;
 mod rebalance;
 mod rejection;
+mod release;
 mod restore;
 mod service;
 mod task;
@@ -182,6 +183,7 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             state: reached,
             message,
         } => update::end(state, change, id, *expected, *reached, message),
+        Command::StepRelease(step) => release::step(state, change, step),
         Command::EndWait { id, expected } => update::end_wait(state, change, id, *expected),
         Command::StartRebalance {
             id,

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection, failure, operation, volume};
+use super::{Change, Outcome, Rejection, failure, operation, release, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
-    Draining, NodeId, NodeState, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, Version,
+    Draining, NodeId, NodeState, PortSpec, Service, Shared, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
 use crate::rules::network::task_networks;
 use crate::rules::{self, placement, slot};
@@ -21,8 +21,9 @@ pub(super) fn create(state: &mut State, change: Change, new: &NewTask) -> Outcom
         .service(&new.service)
         .filter(|service| !service.removing)
         .ok_or_else(|| Rejection::ServiceNotFound(new.service.clone()))?;
+    let stable = rules::release::stable_spec(service, new.spec_version);
     let mut model = None;
-    if new.spec_version != service.spec_version {
+    if new.spec_version != service.spec_version && stable.is_none() {
         // Without a model, the decision was based on a specification that has been replaced since.
         let found = slot::model(state, service, new.spec_version);
         model = Some(found.ok_or(Rejection::OutOfSequence)?);
@@ -45,7 +46,10 @@ pub(super) fn create(state: &mut State, change: Change, new: &NewTask) -> Outcom
     }
     let mut task = made(service, new, change);
     if let Some(model) = model {
-        copy_version(&mut task, model);
+        copy_version(&mut task, &model.spec, &model.ports, model.spec_version);
+    }
+    if let Some(spec) = stable {
+        copy_version(&mut task, &spec.task, &spec.ports, new.spec_version);
     }
     state.put_task(Arc::new(task));
     Ok(vec![Changed::Task(new.id.clone())])
@@ -84,17 +88,17 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
     }
 }
 
-/// Gives a new task the earlier version of another one. It keeps its registry credentials, which are newer.
-fn copy_version(task: &mut Task, model: &Task) {
-    let mut spec = model.spec.clone();
+/// Gives a new task an earlier version. It keeps its registry credentials, which are newer.
+fn copy_version(task: &mut Task, earlier: &Shared<TaskSpec>, ports: &[PortSpec], version: Version) {
+    let mut spec = earlier.clone();
     spec.renew_credentials(&task.spec);
     // Equal specifications share their memory.
-    task.spec = match spec == model.spec {
-        true => model.spec.clone(),
+    task.spec = match spec == *earlier {
+        true => earlier.clone(),
         false => spec,
     };
-    task.ports.clone_from(&model.ports);
-    task.spec_version = model.spec_version;
+    task.ports = ports.to_vec();
+    task.spec_version = version;
 }
 
 pub(super) fn assign(
@@ -226,6 +230,7 @@ pub(super) fn report(
     let mut changed = edit(state, change, id, |task| advance(task, status, change.at))?;
     if was_member && !before.state.is_terminal() {
         changed.extend(failure::note_end(state, change, id, &before));
+        changed.extend(release::note_end(state, change, id));
     }
     Ok(changed)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use super::service::{PortCheck, check_ports, fill_ports, find};
-use super::{Change, NothingBefore, Outcome, Rejection, file, network, rebalance, task};
+use super::{Change, NothingBefore, Outcome, Rejection, file, network, rebalance, release, task};
 use crate::changed::Changed;
 use crate::model::{
     Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, UpdateState, UpdateStatus, Version,
@@ -390,6 +390,7 @@ fn begin(state: &mut State, change: Change, id: &ServiceId, reached: UpdateState
         slots: u32::try_from(unchanged.len()).unwrap_or(u32::MAX),
         failures: 0,
         failed_task,
+        release: release::begin(state, change, service, reached, message),
     };
     if let Some(service) = state.service_mut(id) {
         service.update_status = Some(status);

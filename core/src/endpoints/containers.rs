@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::identity::{self, TaskIdentity};
-use super::{serving_nodes, successor, task_node};
+use super::{serving_nodes, split, successor, task_node};
 use crate::model::{
     Cidr, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service, ServiceId,
     Task, TaskId, TaskState,
@@ -81,7 +81,7 @@ pub struct NetworkTask {
 pub enum NetworkTaskState {
     /// Its container has not started.
     Placed,
-    /// Its container runs, but is not healthy, or its node is not ready.
+    /// Its container runs, but is not healthy, or its node is not ready, or a release holds it back.
     Starting,
     /// It gets new connections.
     Ready,
@@ -118,11 +118,12 @@ pub(super) fn networks(state: &State) -> Vec<NetworkTable> {
 
 fn in_network(state: &State, network: &Network, service: &Service) -> Option<NetworkService> {
     let serving = serving_nodes(state, &service.id);
-    let tasks: Vec<NetworkTask> = state
+    let mut tasks: Vec<NetworkTask> = state
         .tasks_of(&service.id)
         .filter(|task| task.is_live())
         .filter_map(|task| member(state, network, service, task, serving))
         .collect();
+    split::hold_back_in_network(state, service, &mut tasks);
     let mut attachments = service.spec.task.attachments();
     let attachment = attachments
         .find(|(name, _)| *name == network.spec.name && removal::has_aliases(state, service));

@@ -1,7 +1,7 @@
 //! What happens to services.
 
 use super::{Action, Draft};
-use crate::model::{ImageReference, Service, ServiceMode, UpdateState};
+use crate::model::{ImageReference, ReleasePhase, Service, ServiceMode, UpdateState};
 
 pub(super) fn created(service: &Service) -> Draft {
     let draft = Draft::new(Action::Create).with("image", &image(service));
@@ -35,7 +35,7 @@ pub(super) fn changed(before: &Service, after: &Service) -> Option<Draft> {
 
 fn reason(before: &Service, after: &Service) -> String {
     if let Some(status) = &after.update_status
-        && update(before) != update(after)
+        && (update(before) != update(after) || phase(before) != phase(after))
     {
         return status.message.clone();
     }
@@ -53,6 +53,10 @@ fn reason(before: &Service, after: &Service) -> String {
         _ => "",
     };
     text.to_owned()
+}
+
+fn phase(service: &Service) -> Option<ReleasePhase> {
+    service.release().map(|release| release.phase)
 }
 
 /// Empty if there was no update yet.

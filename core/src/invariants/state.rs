@@ -167,7 +167,9 @@ pub(super) fn slots(state: &State) -> Result<(), Violation> {
         *slots.entry((&task.service, task.slot)).or_default() += 1;
     }
     for ((service, slot), count) in slots {
-        ensure(count <= MEMBERS_PER_SLOT, || {
+        // A release has these for each of its two versions.
+        let has_release = state.service(service).and_then(Service::release).is_some();
+        ensure(count <= MEMBERS_PER_SLOT * (1 + usize::from(has_release)), || {
             format!("slot {slot} of service {service} has {count} members")
         })?;
     }

@@ -15,6 +15,10 @@ pub(super) fn steps(before: &State, after: &State) -> Result<(), Violation> {
         if old.spec != new.spec || !old.is_updating() || new.removing {
             continue;
         }
+        // A release keeps all old tasks, and adds the new ones.
+        if old.undecided_release().is_some() {
+            continue;
+        }
         let tasks = wanted(before, new);
         let bounds = new.update_config().bounds(new.spec.mode, tasks);
         started(before, after, (new, bounds))?;

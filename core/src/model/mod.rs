@@ -40,6 +40,8 @@ mod placement;
 mod ports;
 mod problem;
 mod reach;
+mod release;
+mod release_rules;
 mod resources;
 mod restoration;
 mod runnable;
@@ -110,6 +112,7 @@ pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol};
 pub use problem::{Closed, DiskUser, Impairment, NodeProblem, Place, Problem, ProblemKind};
 pub use reach::{ClosedPort, Probed, Reach};
+pub use release::{Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
 pub use resources::{ResourceRequirements, Resources};
 pub use restoration::{LostVolume, Restoration, Returning};
 pub use runnable::MAX_HOSTNAME;
@@ -117,8 +120,8 @@ pub use service::{Rebalance, Service, ServiceSpec};
 pub use setting_places::{Section, Setting};
 pub use settings::{
     CheckTiming, ContainerSettings, EndpointMode, EngineSettings, FailureAction, FailureRatio,
-    HealthTiming, InvalidRatio, LbConfig, LbPolicy, RestartCondition, RestartPolicy, Strategy,
-    UnhealthyAction, UpdateConfig, UpdateOrder,
+    HealthTiming, InvalidRatio, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition, RestartPolicy, Strategy,
+    UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 pub use shared::Shared;
 pub use signal::signal_number;

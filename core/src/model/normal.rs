@@ -33,6 +33,7 @@ impl ServiceSpec {
             let condition = &mut self.task.restart.condition;
             condition.get_or_insert(RestartCondition::OnFailure);
         }
+        self.release.remove_empty_texts();
         let placement = &mut self.task.placement;
         sort_by_text(&mut placement.constraints);
         normalize_platforms(&mut placement.platforms);

@@ -14,7 +14,7 @@ use super::mode::ServiceMode;
 use super::network::ServiceAddress;
 use super::origins::Origins;
 use super::ports::PortSpec;
-use super::settings::{LbConfig, UpdateConfig};
+use super::settings::{LbConfig, ReleaseConfig, UpdateConfig};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
 use super::tls::PortTls;
@@ -123,6 +123,12 @@ pub struct ServiceSpec {
         skip_serializing_if = "UpdateConfig::is_empty"
     )]
     pub update: UpdateConfig,
+    /// Whether updates begin with a canary, or are blue-green.
+    #[serde(
+        rename = "ReleaseConfig",
+        skip_serializing_if = "ReleaseConfig::is_empty"
+    )]
+    pub release: ReleaseConfig,
     /// How a rollback replaces tasks. A rollback cannot be rolled back, so its failure action is to pause or to
     /// continue.
     #[serde(
@@ -174,6 +180,7 @@ impl ServiceSpec {
             origins: Origins::default(),
             lb: self.lb.in_effect(),
             update: self.update.in_effect(),
+            release: self.release.in_effect(),
             rollback: self.rollback.in_effect(),
             ..self.clone()
         }

@@ -2,7 +2,7 @@
 
 use super::service::ServiceSpec;
 use super::settings::{
-    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, RestartPolicy,
+    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, ReleaseConfig, RestartPolicy,
     Row, Topic, UpdateConfig, Value,
 };
 
@@ -20,12 +20,13 @@ pub enum Section {
     Restart,
     Lb,
     Update,
+    Release,
     Rollback,
 }
 
 impl Section {
     /// Every section.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Container,
         Self::Engine,
         Self::Health,
@@ -33,6 +34,7 @@ impl Section {
         Self::Restart,
         Self::Lb,
         Self::Update,
+        Self::Release,
         Self::Rollback,
     ];
 
@@ -47,6 +49,7 @@ impl Section {
             Self::Restart => RestartPolicy::ROWS,
             Self::Lb => LbConfig::ROWS,
             Self::Update | Self::Rollback => UpdateConfig::ROWS,
+            Self::Release => ReleaseConfig::ROWS,
         }
     }
 
@@ -61,6 +64,7 @@ impl Section {
             Self::Restart => &spec.task.restart,
             Self::Lb => &spec.lb,
             Self::Update => &spec.update,
+            Self::Release => &spec.release,
             Self::Rollback => &spec.rollback,
         })
     }
@@ -75,6 +79,7 @@ impl Section {
             Self::Restart => &mut spec.task.restart,
             Self::Lb => &mut spec.lb,
             Self::Update => &mut spec.update,
+            Self::Release => &mut spec.release,
             Self::Rollback => &mut spec.rollback,
         })
     }
@@ -85,7 +90,7 @@ impl Section {
         Some(match self {
             Self::Container | Self::Engine => "TaskTemplate/ContainerSpec",
             Self::Health => "TaskTemplate/ContainerSpec/Healthcheck",
-            Self::Check => return None,
+            Self::Check | Self::Release => return None,
             Self::Restart => "TaskTemplate/RestartPolicy",
             Self::Lb => "EndpointSpec",
             Self::Update => "UpdateConfig",
@@ -96,7 +101,7 @@ impl Section {
     /// The path from a service of a Compose file to its mapping, with a dot after each key.
     fn compose_prefix(self) -> &'static str {
         match self {
-            Self::Container | Self::Engine | Self::Check => "",
+            Self::Container | Self::Engine | Self::Check | Self::Release => "",
             Self::Health => "healthcheck.",
             Self::Restart => "deploy.restart_policy.",
             Self::Lb => "deploy.",
@@ -107,7 +112,7 @@ impl Section {
 
     fn flag_prefix(self) -> &'static str {
         match self {
-            Self::Update => "update-",
+            Self::Update | Self::Release => "update-",
             Self::Rollback => "rollback-",
             _ => "",
         }
@@ -120,7 +125,7 @@ impl Section {
             Self::Health | Self::Check => Topic::Health,
             Self::Restart => Topic::Restarts,
             Self::Lb => Topic::Network,
-            Self::Update | Self::Rollback => Topic::Updates,
+            Self::Update | Self::Release | Self::Rollback => Topic::Updates,
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::id::TaskId;
 use super::mode::ServiceMode;
+use super::release::Release;
 use super::settings::UpdateConfig;
 use super::time::Timestamp;
 
@@ -72,6 +73,9 @@ pub struct UpdateStatus {
     /// The last of these tasks.
     #[serde(rename = "FailedTaskID")]
     pub failed_task: Option<TaskId>,
+    /// Present if the update is a canary or blue-green, or takes one back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<Box<Release>>,
 }
 
 impl UpdateStatus {

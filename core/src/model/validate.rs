@@ -100,6 +100,7 @@ impl ServiceSpec {
         ports(&self.ports)?;
         self.validate_engine_network()?;
         self.validate_backup_marks()?;
+        self.validate_release()?;
         for container in &self.task.containers {
             if let Some(check) = &container.check {
                 check_port(&check.probe, &self.ports)?;

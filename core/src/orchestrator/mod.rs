@@ -21,6 +21,7 @@
 //! - Jobs fill a limited number of slots at a time (`job.rs`).
 //!
 //! `updater.rs` returns the slots that a rolling update may change now, and the state of the update.
+//! `side_by_side.rs` takes its place while a canary or a blue-green update is undecided.
 //! `fallback.rs` chooses the version of new tasks while an update stands still, and `core::removal` the order in which
 //! removed services stop.
 
@@ -32,6 +33,7 @@ mod reap;
 mod reconcile_slot;
 mod replicated;
 pub(crate) mod restart;
+pub(crate) mod side_by_side;
 pub(crate) mod slot;
 mod surplus;
 pub(crate) mod task_list;

@@ -2,7 +2,7 @@
 
 use super::reconcile_slot::{self, SlotPlan};
 use super::slot::{self, Slot};
-use super::{Pass, surplus, updater};
+use super::{Pass, side_by_side, surplus, updater};
 use crate::model::Service;
 
 pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service, replicas: u32) {
@@ -27,6 +27,16 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service, replicas: u32) {
         .into_iter()
         .filter(|(number, _)| !surplus.contains(number))
         .collect();
+    if let Some(release) = service.undecided_release().filter(|_| !service.waiting) {
+        let others = slots.iter();
+        let others = others.filter(|&(number, slot)| surplus.contains(number) || !slot.is_occupied());
+        let slots = side_by_side::Slots {
+            kept,
+            others: others.map(|(_, slot)| slot).collect(),
+            missing: free.take(missing).collect(),
+        };
+        return side_by_side::reconcile(pass, service, release, &slots);
+    }
     let plan = SlotPlan {
         surplus,
         missing: free.take(missing).map(|number| (number, None)).collect(),

@@ -543,6 +543,7 @@ fn progress_deadline(state: &State, service: &Service) -> Option<Timestamp> {
                 && task.restart.failures == 0
         })
         .map(|task| task.status.at)
+        .chain(service.release().map(|release| release.since))
         .fold(status.started_at, Timestamp::max);
     let patience = config.progress_deadline() + config.delay() + config.monitor();
     Some(last.after(patience))

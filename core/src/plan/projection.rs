@@ -156,6 +156,10 @@ impl Projection {
             let Some(service) = self.state.service_mut(&id) else {
                 continue;
             };
+            // A plan shows the result of a release that succeeds.
+            if let Some(status) = &mut service.update_status {
+                status.release = None;
+            }
             let spec = &mut service.spec;
             before.insert(id, (spec.update, spec.rollback));
             for config in [&mut spec.update, &mut spec.rollback] {

@@ -21,6 +21,7 @@ pub(crate) mod format_1;
 pub(crate) mod network;
 pub(crate) mod placement;
 pub(crate) mod private_ports;
+pub(crate) mod release;
 mod run;
 pub(crate) mod slot;
 #[cfg(test)]

@@ -18,6 +18,10 @@ pub(crate) fn is_open(state: &State, service: &Service, task: &NewTask) -> bool 
         return false;
     }
     let mut members = others().filter(|other| other.is_member() && other.is_live());
+    if service.undecided_release().is_some() {
+        // Each of the two versions may have a task and its replacement.
+        return members.all(|member| task.replaces.contains(&member.id)) && task.replaces.len() < 4;
+    }
     match (members.next(), members.next()) {
         (None, _) => true,
         (Some(member), None) => task.replaces.contains(&member.id),

@@ -61,6 +61,10 @@ fn defaults_are_compared_by_every_manager() {
          \"FailureAction\":\"pause\",\"Order\":\"stop-first\",\"ProgressDeadline\":600000000000},\
          {\"Condition\":\"any\",\"Delay\":0,\"MaxAttempts\":0,\"Window\":0},\"spread\"]"
     );
+    assert_eq!(
+        serde_json::to_string(&service.in_effect().release).unwrap(),
+        "{\"Strategy\":\"rolling\",\"Canary\":0.0,\"Bake\":300000000000,\"WarmUp\":30000000000,\"Promote\":\"auto\"}"
+    );
     let container = &containers[0];
     let container = (&container.settings, &container.engine, &container.check);
     assert_eq!(

@@ -32,6 +32,8 @@ pub struct Progress {
     pub waits_for: Vec<String>,
     /// Why an update is being rolled back.
     pub rolling_back: Option<String>,
+    /// The phase and the counts of a canary or a blue-green update.
+    pub release: Option<String>,
     /// Whether the service has one task on each node.
     pub by_node: bool,
     /// Why no node gets a task of such a service.
@@ -179,6 +181,9 @@ impl<'a> Tally<'a> {
             waits_for: waits.map(|other| other.service.clone()).collect(),
             rolling_back: rollback
                 .filter(|_| self.aim != Aim::Tasks)
+                .map(|status| status.message.clone()),
+            release: status
+                .filter(|status| status.state == UpdateState::Updating && status.release.is_some())
                 .map(|status| status.message.clone()),
             by_node: service.spec.mode.is_global(),
             nowhere: orchestrator::nowhere(self.state, service).filter(|_| self.total == 0),

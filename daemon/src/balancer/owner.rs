@@ -24,6 +24,9 @@ use crate::pid_file;
 /// behind them have already stopped.
 const STOP_GRACE: Duration = Duration::from_secs(3);
 
+/// Time between two readings of the counts of a release. A bad version keeps its share for this long after it is known.
+const COUNT_EVERY: Duration = Duration::from_millis(250);
+
 /// Owns the connection, and the table and sockets that the next process needs.
 pub(super) struct Owner {
     pub(super) launch: Launch,
@@ -110,6 +113,8 @@ impl Owner {
         if self.refresh(&mut link).await.is_err() {
             return Served::Lost;
         }
+        let mut counting = tokio::time::interval(COUNT_EVERY);
+        counting.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             // A daemon that has just started does not have its table yet. A successor without a
             // table would serve no clients, so the replacement waits for the table.
@@ -126,6 +131,7 @@ impl Owner {
                 },
                 () = self.retired.changed() => self.refresh(&mut link).await,
                 Ok(()) = self.relayed.changed() => self.refresh(&mut link).await,
+                _ = counting.tick(), if self.has_splits() => self.refresh(&mut link).await,
                 request = queue.recv() => match request {
                     None => return Served::Stopped,
                     Some(Request::Stop(answer)) => {
@@ -152,6 +158,10 @@ impl Owner {
                 }
             }
         }
+    }
+
+    fn has_splits(&self) -> bool {
+        self.table.iter().any(|table| !table.splits.is_empty())
     }
 
     /// Notes that another process listens from now on.

@@ -12,6 +12,7 @@ use swarmlet_lb::status::Summary;
 use swarmlet_lb::table::{self, Endpoint, EndpointState, Host, Listener, Table};
 use swarmlet_network::table::Published;
 
+use super::splits;
 use crate::network::policy;
 
 /// Converts a table for the balancer.
@@ -36,6 +37,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
         certificates: https.certificates.iter().map(certificate).collect(),
         challenges: https.challenges.iter().map(certificate).collect(),
         redirects: https.redirect.iter().map(redirect).collect(),
+        splits: table.splits.iter().map(splits::split).collect(),
     }
 }
 
@@ -149,6 +151,7 @@ pub(super) fn report(generations: &[Summary], relayed: u64) -> SinkReport {
     SinkReport {
         version: current.map_or(0, |summary| summary.table_version.min(relayed)),
         draining,
+        counted: splits::counted(generations),
         port_problems: errors
             .into_iter()
             .flatten()

@@ -11,7 +11,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 
-use super::times::Times;
+use super::{split::Membership, times::Times};
 use crate::{
     connection::Moved,
     event::{Event, Hub},
@@ -66,6 +66,8 @@ pub(crate) struct Endpoint {
     /// Only the extension reaches it, so its connects say nothing about the direct way to its host.
     pub(crate) is_private: bool,
     pub(crate) counters: Counters,
+    /// Present while its traffic is compared with that of other endpoints.
+    pub(super) membership: ArcSwapOption<Membership>,
     /// The endpoint's host, if it is probed.
     host: ArcSwapOption<Host>,
     /// The endpoint is draining or removed, so the end of its last connection
@@ -92,6 +94,7 @@ impl Endpoint {
             address: listed.address,
             is_private: listed.is_private,
             counters: Counters::default(),
+            membership: ArcSwapOption::empty(),
             host: ArcSwapOption::empty(),
             leaving: AtomicBool::new(false),
             drained: AtomicBool::new(false),
@@ -253,6 +256,7 @@ impl Lease {
 
     pub(crate) fn count_connected(&self) {
         let took = self.begun.elapsed();
+        self.endpoint.compare_connection();
         for counters in [&self.endpoint.counters, &*self.port] {
             counters.connections.fetch_add(1, Ordering::Relaxed);
             counters.connect_times.count(took);

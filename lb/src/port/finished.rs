@@ -21,6 +21,6 @@ impl Endpoint {
     /// Called once for each request that was sent, when its response has ended. Failed connects are
     /// not requests: see [`Lease::count_failure`](super::Lease::count_failure).
     pub(crate) fn note_request(&self, finished: Finished) {
-        tracing::trace!(endpoint = self.id, ?finished, "request finished");
+        self.compare_request(finished);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::{endpoint::Endpoint, wait::Gap};
+use super::{endpoint::Endpoint, split::Groups, wait::Gap};
 use crate::{
     clock::now_ms,
     event::{Event, Hub},
@@ -25,6 +25,8 @@ pub(super) struct Choice {
     pub(super) endpoints: Vec<EndpointKey>,
     pub(super) tracked: HashMap<EndpointKey, Tracked>,
     pub(super) gap: Gap,
+    /// Present while the traffic is divided between two versions.
+    pub(super) groups: Option<Groups>,
 }
 
 #[derive(Debug)]
@@ -47,6 +49,11 @@ pub(super) struct Tracked {
 
 impl Choice {
     pub(super) fn choose(&mut self, tried: &[EndpointKey], source: u64) -> Option<EndpointKey> {
+        if tried.is_empty()
+            && let Some(key) = self.choose_in_group()
+        {
+            return Some(key);
+        }
         let tracked = &self.tracked;
         let load = |key| tracked.get(&key).map_or(0, |one| one.endpoint.active());
         // Retries may go to any endpoint, and with `source_hash` each source has

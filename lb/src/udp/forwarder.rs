@@ -276,6 +276,7 @@ impl Forwarder {
         };
         let key = flow.lease.endpoint().key;
         flow.lease.count_failure();
+        flow.lease.endpoint().compare_reset();
         self.eject(&flow.client.published.gate.port, key);
         if let Some((datagram, mut refused)) = flow.first {
             refused.push(key);

@@ -19,6 +19,7 @@ mod networks;
 mod nodes;
 mod plan;
 mod ports;
+mod releases;
 pub(crate) mod resolve;
 mod services;
 mod specs;

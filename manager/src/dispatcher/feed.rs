@@ -131,9 +131,10 @@ fn is_same(one: &Table, other: &Table) -> bool {
         relays,
         networks,
         https,
+        splits,
     } = one;
     (listeners, relays) == (&other.listeners, &other.relays)
-        && (networks, https) == (&other.networks, &other.https)
+        && (networks, https, splits) == (&other.networks, &other.https, &other.splits)
 }
 
 fn replace<T: PartialEq>(told: &mut Arc<T>, now: T) -> bool {

@@ -24,6 +24,7 @@
 //! |---|---|
 //! | heartbeats | does not judge silent nodes before it has led for `node_unknown_after` |
 //! | acknowledgements of balancers | waits until every live node could have reported, and 2 s more |
+//! | counts of canary and blue-green updates | ends no bake time in its first 5 s |
 //! | what nodes observe of each other, their clocks | keeps each problem until it has heard from the nodes concerned |
 //! | what happened to tasks without a leader | gives no deployment a verdict in its first 3 s |
 //! | pauses after refused decisions | starts without any |
@@ -52,7 +53,7 @@ use swarmlet_core::schema::{Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::{
     deployment, diagnosis, drain, files, leader, liveness, networks, next_deadline, notices,
-    operations, orchestrator, rebalance, rejoin, scheduler, schema,
+    operations, orchestrator, rebalance, rejoin, release, scheduler, schema,
 };
 
 use crate::raft::{ProposeError, Raft};
@@ -211,6 +212,8 @@ fn decide(
         decisions.extend(by_state);
     }
     decisions.extend(drain::advance(state, &volatile.acks(Instant::now()), now));
+    let releases = release::advance(state, &volatile.counted(Instant::now()), now);
+    decisions.extend(releases.into_iter().map(Into::into));
     decisions.retain(|one| !schema::is_early(state, features, Asked::Command(&one.command)));
     decisions
 }

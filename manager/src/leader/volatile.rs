@@ -14,6 +14,7 @@ use swarmlet_core::autoscale::{self, CpuUse};
 use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
 use swarmlet_core::model::{NodeId, TaskId, Version};
+use swarmlet_core::release::{self, Counted};
 use swarmlet_core::{liveness, state::State};
 use swarmlet_proto::v1;
 
@@ -42,6 +43,8 @@ struct Inner {
     /// Nodes that have left the swarm and have not been heard since.
     left: BTreeSet<NodeId>,
     acks: Acks,
+    /// What the balancers of each node have counted for releases.
+    counted: BTreeMap<NodeId, Vec<Counted>>,
     observations: BTreeMap<NodeId, Seen>,
     clocks: BTreeMap<NodeId, Clock>,
     /// The last agent heard for each node, and the time.
@@ -128,6 +131,7 @@ impl VolatileState {
                         active: table.draining.clone(),
                     };
                     wake |= inner.acks.hear(node, ack);
+                    inner.counted.insert(node.clone(), table.counted.clone());
                 }
             }
         }
@@ -151,6 +155,7 @@ impl VolatileState {
         inner.left.retain(|node| state.node(node).is_some());
         inner.speakers.retain(|node, _| state.node(node).is_some());
         inner.hosts.retain(|node, _| state.node(node).is_some());
+        inner.counted.retain(|node, _| state.node(node).is_some());
         let acks = &mut inner.acks.nodes;
         acks.retain(|node, _| state.node(node).is_some());
         let since = inner.since.unwrap_or(now);
@@ -236,6 +241,15 @@ impl VolatileState {
             .iter()
             .flat_map(|(node, (report, _))| report.tasks.iter().map(move |one| (node, one)));
         reports.filter_map(read).collect()
+    }
+
+    /// Returns what all balancers have counted for releases.
+    pub(crate) fn counted(&self, now: Instant) -> release::Heard {
+        let inner = self.lock();
+        release::Heard {
+            counted: inner.counted.values().flatten().cloned().collect(),
+            leader_for: now.saturating_duration_since(inner.since.unwrap_or(now)),
+        }
     }
 
     /// Returns the progress of all balancers.

@@ -266,6 +266,7 @@ impl From<&Command> for v1::Command {
                 replicas: *replicas,
                 reason: reason.clone(),
             }),
+            Command::StepRelease(step) => Kind::StepRelease(step.as_ref().into()),
             Command::EndWait { id, expected } => Kind::EndWait(v1::EndWait {
                 id: id.to_string(),
                 expected: expected.0,
@@ -472,6 +473,7 @@ impl TryFrom<Kind> for Command {
                 replicas: m.replicas,
                 reason: m.reason,
             },
+            Kind::StepRelease(m) => Self::StepRelease(Box::new(m.try_into()?)),
             Kind::EndWait(m) => Self::EndWait {
                 id: service(&m.id)?,
                 expected: Version(m.expected),

@@ -46,6 +46,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 8, 1, 230]),
     (2, &[5, 7, 1, 230]),
     (2, &[6, 1, 230]),
+    // `release` of a service's `spec`, `previous_spec` and `update_status`
+    (2, &[4, 5, 380]),
+    (2, &[4, 8, 380]),
+    (2, &[4, 9, 380]),
     // operations
     (2, &[140]),
     // networks.spec.mtu

@@ -28,6 +28,7 @@ impl From<&Table> for v1::EndpointTable {
             listeners: messages(&table.listeners),
             relays: messages(&table.relays),
             networks: messages(&table.networks),
+            splits: messages(&table.splits),
             https: Some((&table.https).into()),
         }
     }

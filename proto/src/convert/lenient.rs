@@ -87,6 +87,7 @@ impl LenientReader {
             version: Version(message.version),
             listeners: listeners.filter_map(|it| self.listener(it)).collect(),
             relays: self.list("relays", message.relays),
+            splits: self.list("splits", message.splits),
             networks: message
                 .networks
                 .into_iter()

@@ -39,6 +39,7 @@ record!(ServiceSpec {
     ports,
     lb,
     update,
+    release,
     rollback,
     depends_on,
     docker_form,

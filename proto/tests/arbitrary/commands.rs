@@ -155,6 +155,9 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         text()
             .prop_map(|name| Command::RemoveVolume { name })
             .boxed(),
+        super::release::step()
+            .prop_map(|step| Command::StepRelease(Box::new(step)))
+            .boxed(),
         notifier::notifier()
             .prop_map(|new| Command::PutNotifier(Box::new(new)))
             .boxed(),

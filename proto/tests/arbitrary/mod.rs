@@ -12,6 +12,7 @@ mod network;
 mod node;
 pub(crate) mod notifier;
 mod operation;
+mod release;
 mod restoration;
 mod spec;
 pub(crate) mod stored_image;
@@ -477,8 +478,10 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         relays(),
         network_tables(),
         https::table(),
+        release::splits(),
     )
-        .prop_map(|(version, listeners, relays, networks, https)| Table {
+        .prop_map(|(version, listeners, relays, networks, https, splits)| Table {
+            splits,
             https,
             version,
             listeners,

@@ -163,7 +163,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
         (service_mode(), lifecycle::autoscale()),
         task_spec(),
         (vec(port_spec(), 0..3), vec(dependency(), 0..3)),
-        group::<LbConfig>(),
+        (group::<LbConfig>(), group::<ReleaseConfig>()),
         group::<UpdateConfig>(),
         group::<UpdateConfig>(),
     )
@@ -174,7 +174,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                 (mode, autoscale),
                 task,
                 (ports, depends_on),
-                lb,
+                (lb, release),
                 update,
                 rollback,
             )| {
@@ -186,6 +186,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     ports,
                     lb,
                     update,
+                    release,
                     rollback,
                     depends_on,
                     docker_form,
@@ -241,9 +242,10 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
         any::<u32>(),
         any::<u32>(),
         option::of(task_id()),
+        option::of(super::release::release()),
     )
         .prop_map(
-            |(state, started_at, completed_at, message, slots, failures, failed_task)| {
+            |(state, started_at, completed_at, message, slots, failures, failed_task, release)| {
                 UpdateStatus {
                     state,
                     started_at,
@@ -252,6 +254,7 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
                     slots,
                     failures,
                     failed_task,
+                    release,
                 }
             },
         )

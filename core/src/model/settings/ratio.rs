@@ -1,4 +1,4 @@
-//! The share of tasks that may fail.
+//! A share: of the tasks that may fail, or of the requests for a canary.
 
 use std::fmt;
 use std::str::FromStr;
@@ -34,7 +34,7 @@ impl FailureRatio {
 
 /// The error for a text that is not a share from 0 to 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid ratio {0:?}: expected a number from 0 to 1, such as 0.25")]
+#[error("invalid ratio {0:?}: expected a number from 0 to 1 or a whole percentage, such as 0.25 or 25%")]
 pub struct InvalidRatio(pub String);
 
 impl FromStr for FailureRatio {
@@ -42,6 +42,10 @@ impl FromStr for FailureRatio {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let invalid = || InvalidRatio(text.to_owned());
+        if let Some(percent) = text.strip_suffix('%') {
+            let percent = percent.parse::<u8>().map_err(|_| invalid())?;
+            return Self::from_millionths(u32::from(percent) * 10_000).ok_or_else(invalid);
+        }
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         if !digits(whole) || !digits(fraction) || (whole.is_empty() && fraction.is_empty()) {
@@ -88,6 +92,9 @@ mod tests {
             ("1.0", Some(1_000_000)),
             ("0.1234567", Some(123_456)),
             ("1.1", None),
+            ("25%", Some(250_000)),
+            ("101%", None),
+            ("%", None),
             ("2", None),
             ("-1", None),
             ("", None),

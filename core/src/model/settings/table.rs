@@ -240,6 +240,36 @@ settings! {
         }
     }
 
+    /// Whether an update runs both versions side by side first, and how it decides between them.
+    pub struct ReleaseConfig {
+        1 => strategy: UpdateStrategy = (UpdateStrategy::Rolling) {
+            flag: "strategy", value_name: "STRATEGY", schema: 2,
+            help: "How the new version takes over",
+        }
+        2 => canary: FailureRatio = (FailureRatio::default()) {
+            flag: "canary", value_name: "SHARE", schema: 2,
+            help: "Share of the requests that new tasks get for the bake time, such as 25%; 0% for no canary",
+        }
+        #[serde(serialize_with = "nanoseconds")]
+        3 => bake: Duration = (Duration::from_secs(300)) {
+            flag: "bake", schema: 2,
+            help: "Time in which a canary or a blue-green update is judged, while the old tasks stay",
+        }
+        #[serde(serialize_with = "nanoseconds")]
+        4 => warm_up: Duration = (Duration::from_secs(30)) {
+            flag: "warm-up", schema: 2,
+            help: "First part of the bake time, in which slow answers do not count",
+        }
+        5 => promote: Promotion = (Promotion::Auto) {
+            flag: "promote", value_name: "MODE", schema: 2,
+            help: "When a canary goes on, and when blue-green switches",
+        }
+        6 => test: String {
+            flag: "test", value_name: "PORT|NAME", schema: 2,
+            help: "Published port or name of the service that leads only to the new tasks of a canary or a blue-green update",
+        }
+    }
+
     /// How tasks are replaced by tasks of another specification. The defaults are Docker's. The progress deadline is
     /// Nomad's, because Docker has none and may hang for ever.
     ///
@@ -339,6 +369,20 @@ words! {
         #[default]
         1 => StopFirst "stop-first": "Stop the old task, then start the new task",
         2 => StartFirst "start-first": "Start the new task, then stop the old task",
+    }
+
+    /// How the new version of a service takes over.
+    pub enum UpdateStrategy {
+        #[default]
+        1 => Rolling "rolling": "Replace the tasks step by step, after the canary if there is one",
+        2 => BlueGreen "blue-green": "Start a full set of new tasks, and switch all traffic at once",
+    }
+
+    /// Who lets a release go on.
+    pub enum Promotion {
+        #[default]
+        1 => Auto "auto": "A canary after its bake time, blue-green once the new tasks are ready",
+        2 => Manual "manual": "On `swarmlet service promote`",
     }
 
     /// Which of several suitable nodes is preferred.

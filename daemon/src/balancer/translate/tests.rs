@@ -42,6 +42,7 @@ fn tables_are_translated() {
     };
     let routed = RoutedTable {
         https: swarmlet_core::endpoints::Https::default(),
+        splits: Vec::new(),
         version: 7,
         is_confirmed: false,
         listeners: vec![
@@ -104,6 +105,7 @@ fn reports_sum_up_what_drains() {
             reason: "address in use".to_owned(),
         }],
         leaving: vec![leaving(80, 2, 2), leaving(81, 2, 2), leaving(80, 3, 1)],
+        splits: Vec::new(),
         extension: None,
     };
     let report = translate::report(&[summary(9)], u64::MAX);

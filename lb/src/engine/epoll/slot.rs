@@ -287,6 +287,12 @@ impl Slot {
                 %error,
                 "connection failed"
             );
+            // After a timeout, the host is the likely cause.
+            let kind = error.kind();
+            let is_reset = matches!(kind, io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
+            if is_reset && side == Side::Endpoint {
+                endpoint.compare_reset();
+            }
         }
         self.tell(Event::Failed(side), tools);
     }

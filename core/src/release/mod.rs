@@ -1,0 +1,388 @@
+//! Canary and blue-green: a *release* runs the new version next to the old one, and judges it before the update goes on.
+//!
+//! ```text
+//! canary:      starting ──────────────▶ baking (its share) ─▶ promoted ─▶ rolling update of the other slots
+//! blue-green:  starting ─▶ (offered) ─▶ baking (everything) ─▶ promoted ─▶ the old tasks stop
+//!                                         ▲     │ looks worse
+//!                                         └─ checking (the old tasks have everything again)
+//! any phase before the promotion ─▶ withdrawn: a rollback, which finds the old tasks running
+//! ```
+//!
+//! | part | where |
+//! |---|---|
+//! | the tasks of both versions | `orchestrator/side_by_side.rs` |
+//! | shares in the routing table | `endpoints/split.rs` |
+//! | the choice of a version for each request, and the counts | `lb/src/port/split.rs` |
+//! | phases | this file |
+//! | whether counts prove anything | `evidence.rs` |
+//!
+//! Each balancer counts from the start of a *round*, which lasts as long as the shares stay the same. Nodes report these
+//! totals, so a lost or repeated report does no harm. The leader judges their sum, and records it in the state from time
+//! to time, for people.
+//!
+//! Blue-green has no old traffic to compare with, so it compares with the time before the switch. That cannot tell a bad
+//! version from an outage that began later. A suspicion therefore returns the traffic to the old tasks, which protects the
+//! clients at once. If the old tasks fail as well, the switch is made again, and the bake time starts anew.
+//!
+//! # Invariants
+//!
+//! - Until the promotion, every slot keeps a task of the old version. A rollback therefore only changes the table.
+//! - A version without a share gets traffic only if the other one has no ready task.
+//! - Only a release whose new tasks are all ready gets traffic, or is promoted.
+//! - A rollback never waits for a release.
+//!
+//! # Failures
+//!
+//! | event | effect |
+//! |---|---|
+//! | the leader stops | shares and counting continue. The next leader gets all totals again, and ends no phase by time in its first [`REPORTS_ARRIVE`]. |
+//! | a balancer dies, or a node is lost | its counts are missing; the others remain a fair sample |
+//! | a node is cut off from the managers | it keeps its last shares. Its counts belong to their round, and to no later one. |
+//! | the host of a task is lost | the task is replaced with its version. Unanswered connects do not count. |
+//! | a new task fails at its start, or does not become ready | rollback, for every failure action |
+//! | the rollback is refused | the update pauses, and the new tasks stop |
+//! | no requests arrive | the release is promoted after the bake time, with a warning |
+//! | another update begins | its tasks replace the new ones, and are compared with the same old ones |
+//! | no task of the old version runs | there is no release, so that a fix goes out at once |
+//! | `service promote` is repeated | nothing changes |
+
+pub mod evidence;
+mod message;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use crate::apply::update::rollback_spec;
+use crate::command::Command;
+use crate::model::{
+    Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served, Service, ServiceId,
+    Timestamp, UpdateState, UpdateStatus, Version,
+};
+use crate::orchestrator::side_by_side::ready_slots;
+use crate::state::State;
+
+pub(crate) use message::warning;
+
+/// How long a new leader waits for the counts of all nodes.
+pub const REPORTS_ARRIVE: Duration = Duration::from_secs(5);
+
+/// The shortest and the longest time between two records of the counts. Each is a log entry, and a line in a user's log,
+/// so they become rarer as a phase lasts.
+const RECORD_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+/// How long the old tasks of blue-green get to show that they fail as well.
+const CHECK_FOR: Duration = Duration::from_secs(30);
+
+/// Blue-green assumes that the old version had at least this many requests, and that the missing ones were good. It may
+/// have had none in the seconds before the switch.
+const LEAST_REFERENCE: u64 = 100;
+
+/// The number of restarts that end a release at once. Tasks that fail for a common cause do so one after the other, so
+/// fewer of them prove nothing yet.
+const MAX_RESTARTS: u32 = 3;
+
+/// What the balancers of one node have counted in a round.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Counted {
+    /// The service.
+    pub service: ServiceId,
+    /// See [`Release::round`].
+    pub round: Version,
+    /// The totals since the round began.
+    pub counts: ReleaseCounts,
+}
+
+/// The last reports of all nodes. Only the leader has them.
+#[derive(Debug, Clone, Default)]
+pub struct Heard {
+    /// An entry for each node and release.
+    pub counted: Vec<Counted>,
+    /// Time since this leader was elected.
+    pub leader_for: Duration,
+}
+
+/// Why `service promote` is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoPromotion {
+    /// The latest update had no release.
+    #[error("service {0} has no canary or blue-green update: start one with `swarmlet service update`")]
+    NoRelease(String),
+    /// The release has failed, or the user has taken it back.
+    #[error("the update of service {0} was taken back or is paused: `swarmlet service inspect --pretty {0}` shows its state")]
+    Over(String),
+    /// The new tasks start, or are under suspicion.
+    #[error("the new version of service {0} is not ready for a promotion: wait, and see `swarmlet service ps {0}`")]
+    NotReady(String),
+}
+
+/// Takes the next step of each release.
+#[must_use]
+pub fn advance(state: &State, heard: &Heard, now: Timestamp) -> Vec<Command> {
+    let services = state.services().filter(|service| !service.removing);
+    let cases = services.filter_map(|service| Case::of(state, service, heard, now));
+    cases.filter_map(|case| case.decide()).collect()
+}
+
+/// The command for `service promote`; `None` if the release needs no promotion any more.
+///
+/// # Errors
+/// There is nothing to promote, or not yet.
+pub fn promote(
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+) -> Result<Option<Command>, NoPromotion> {
+    let name = service.spec.name.clone();
+    let Some(release) = service.release() else {
+        return Err(NoPromotion::NoRelease(name));
+    };
+    let is_paused = service.update_status.iter().any(UpdateStatus::is_paused);
+    let next = match release.phase {
+        _ if is_paused => return Err(NoPromotion::Over(name)),
+        ReleasePhase::Withdrawn => return Err(NoPromotion::Over(name)),
+        ReleasePhase::Starting | ReleasePhase::Checking => return Err(NoPromotion::NotReady(name)),
+        ReleasePhase::Promoted => return Ok(None),
+        // A repeated command must not stop the old tasks early.
+        ReleasePhase::Baking if release.is_blue_green() => return Ok(None),
+        ReleasePhase::Baking => ReleasePhase::Promoted,
+        ReleasePhase::Offered => ReleasePhase::Baking,
+    };
+    let case = Case::of(state, service, &Heard::default(), now).filter(Case::is_ready);
+    let case = case.ok_or(NoPromotion::NotReady(name))?;
+    Ok(Some(case.step(next, release.percent)))
+}
+
+/// An undecided release at one moment.
+struct Case<'a> {
+    state: &'a State,
+    service: &'a Service,
+    status: &'a UpdateStatus,
+    release: &'a Release,
+    counts: ReleaseCounts,
+    /// Whether every node could have reported.
+    is_informed: bool,
+    now: Timestamp,
+}
+
+impl<'a> Case<'a> {
+    fn of(state: &'a State, service: &'a Service, heard: &Heard, now: Timestamp) -> Option<Self> {
+        let release = service.undecided_release()?;
+        let status = service.update_status.as_ref()?;
+        let mut counts = ReleaseCounts::default();
+        for one in &heard.counted {
+            if one.service == service.id && one.round == release.round {
+                counts.add(&one.counts);
+            }
+        }
+        let is_informed = heard.leader_for >= REPORTS_ARRIVE;
+        let total = |of: &ReleaseCounts| of.new.requests.saturating_add(of.old.requests);
+        if !is_informed && total(&counts) < total(&release.counts) {
+            counts.clone_from(&release.counts);
+        }
+        (status.is_active() && !service.waiting).then_some(Self {
+            state,
+            service,
+            status,
+            release,
+            counts,
+            is_informed,
+            now,
+        })
+    }
+
+    fn decide(&self) -> Option<Command> {
+        let percent = self.release.percent;
+        match self.service.spec.release.percent() {
+            None => return Some(self.step(ReleasePhase::Promoted, percent)),
+            Some(other) if other != percent => {
+                return Some(self.step(ReleasePhase::Starting, other));
+            }
+            Some(_) => {}
+        }
+        let next = self.restarts(MAX_RESTARTS).and_then(|()| match self.release.phase {
+            ReleasePhase::Starting => self.starting(),
+            ReleasePhase::Baking => self.baking(),
+            ReleasePhase::Checking => self.checking(),
+            ReleasePhase::Offered if !self.is_manual() && self.is_ready() => {
+                Ok(Some(ReleasePhase::Baking))
+            }
+            ReleasePhase::Offered | ReleasePhase::Promoted | ReleasePhase::Withdrawn => Ok(None),
+        });
+        match next {
+            Err(cause) => Some(self.fail(cause)),
+            Ok(Some(phase)) => Some(self.step(phase, percent)),
+            Ok(None) => self.is_news().then(|| self.step(self.release.phase, percent)),
+        }
+    }
+
+    fn starting(&self) -> Next {
+        let (status, config) = (self.status, &self.service.spec.update);
+        let slots = u32::try_from(self.new_slots()).unwrap_or(u32::MAX);
+        if config.max_failure_ratio().is_exceeded(status.failures, slots) {
+            let task = status.failed_task.as_ref().and_then(|id| self.state.task(id));
+            let error = task.and_then(|task| task.status.error.as_deref());
+            let error = error.unwrap_or("it exited");
+            return Err(format!("a new task failed at its start: {error}"));
+        }
+        if !self.is_ready() {
+            return self.wait_for_tasks(config.monitor());
+        }
+        Ok(Some(match self.release.is_blue_green() && self.is_manual() {
+            true => ReleasePhase::Offered,
+            false => ReleasePhase::Baking,
+        }))
+    }
+
+    fn baking(&self) -> Next {
+        let is_blue_green = self.release.is_blue_green();
+        let old = match is_blue_green {
+            true => Served {
+                requests: self.release.before.requests.max(LEAST_REFERENCE),
+                ..self.release.before.clone()
+            },
+            false => self.counts.old.clone(),
+        };
+        let bake = self.service.spec.release.bake();
+        let waits = self.is_manual() && !is_blue_green;
+        let is_over = self.is_informed && self.age() >= bake && !waits;
+        let mut suspicions = evidence::suspicions(&self.counts.new, &old);
+        let glaring = suspicions.find(|found| is_over && found.is_glaring());
+        match evidence::judge(&self.counts.new, &old).or(glaring) {
+            Some(_) if is_blue_green => return Ok(Some(ReleasePhase::Checking)),
+            Some(finding) => return Err(finding.to_string()),
+            None if !is_over => return Ok(None),
+            None => {}
+        }
+        self.restarts(MAX_RESTARTS - 1)?;
+        match self.is_ready() {
+            true => Ok(Some(ReleasePhase::Promoted)),
+            false => self.wait_for_tasks(bake),
+        }
+    }
+
+    /// Only the old version's own bad requests excuse the new one.
+    fn checking(&self) -> Next {
+        let (new, old) = (&self.release.before, &self.counts.old);
+        let is_over = self.is_informed && self.age() >= CHECK_FOR;
+        let suspicion = evidence::suspicions(new, old).next();
+        match evidence::judge(new, old).or(suspicion.filter(|_| is_over)) {
+            Some(finding) => Err(finding.to_string()),
+            None if is_over && old.timed < evidence::SAMPLE && new.errors == 0 => {
+                Err("the new version answers more slowly than the old one did".to_owned())
+            }
+            None if suspicion.is_some() || !(is_over || has_sample(old)) => Ok(None),
+            None if self.is_ready() => Ok(Some(ReleasePhase::Baking)),
+            None => self.wait_for_tasks(CHECK_FOR),
+        }
+    }
+
+    /// Fails if new tasks have ended this often, and more than three times as often as old ones, for each task.
+    fn restarts(&self, limit: u32) -> Result<(), String> {
+        let (new, old) = (self.release.new_restarts, self.release.old_restarts);
+        let weighted = u64::from(new) * u64::from(self.replicas());
+        match new >= limit && weighted > 3 * u64::from(old) * self.new_slots() as u64 {
+            true => Err(format!(
+                "tasks of the new version ended {new} times, those of the old one {old} times"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits for the progress deadline, which begins when the phase has lasted for `usual`.
+    fn wait_for_tasks(&self, usual: Duration) -> Next {
+        let limit = self.service.spec.update.progress_deadline();
+        if limit.is_zero() || !self.is_informed || self.age() < usual + limit {
+            return Ok(None);
+        }
+        let tasks = self.state.tasks_of(&self.service.id);
+        let mut new = tasks.filter(|task| task.is_member() && !self.service.is_outdated(task));
+        let cause = new.find_map(|task| {
+            let closed = task.closed_ports(self.now).first().map(ToString::to_string);
+            task.status.error.clone().or(closed)
+        });
+        let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        let seconds = limit.as_secs();
+        Err(format!("the new tasks were not ready within {seconds} s{cause}"))
+    }
+
+    /// The time in this phase, without a wait for other services.
+    fn age(&self) -> Duration {
+        self.now.since(self.release.since.max(self.status.started_at))
+    }
+
+    fn replicas(&self) -> u32 {
+        self.service.spec.mode.replicas().unwrap_or(0)
+    }
+
+    fn new_slots(&self) -> usize {
+        self.release.new_slots(self.replicas())
+    }
+
+    fn is_ready(&self) -> bool {
+        ready_slots(self.state, self.service, self.now) >= self.new_slots()
+    }
+
+    fn is_manual(&self) -> bool {
+        self.service.spec.release.promote() == Promotion::Manual
+    }
+
+    fn is_warm(&self) -> bool {
+        self.release.phase == ReleasePhase::Baking
+            && self.age() >= self.service.spec.release.warm_up()
+    }
+
+    /// Whether the state should record the release again, although its phase stays.
+    fn is_news(&self) -> bool {
+        let (release, (least, most)) = (self.release, RECORD_EVERY);
+        let is_due = self.now.since(release.counted_at) >= (self.age() / 10).clamp(least, most);
+        let message = || message::of(self.service, release.phase, release.percent, &self.counts);
+        self.is_warm() != release.is_warm
+            || (is_due && (self.counts != release.counts || message() != self.status.message))
+    }
+
+    fn step(&self, phase: ReleasePhase, percent: u32) -> Command {
+        let is_same = (phase, percent) == (self.release.phase, self.release.percent);
+        let none = ReleaseCounts::default();
+        let shown = match is_same || phase == ReleasePhase::Promoted {
+            true => &self.counts,
+            false => &none,
+        };
+        Command::StepRelease(Box::new(ReleaseStep {
+            service: self.service.id.clone(),
+            expected: self.service.version,
+            phase,
+            percent,
+            is_warm: self.is_warm(),
+            counts: self.counts.clone(),
+            message: message::of(self.service, phase, percent, shown),
+        }))
+    }
+
+    fn fail(&self, cause: String) -> Command {
+        let (id, expected) = (self.service.id.clone(), self.service.version);
+        match rollback_spec(self.state, self.service) {
+            Ok(_) => Command::RollbackService {
+                id,
+                expected,
+                message: cause,
+            },
+            Err(refusal) => Command::SetUpdateStatus {
+                id,
+                expected,
+                state: UpdateState::Paused,
+                message: format!("{cause}; it cannot be rolled back: {refusal}"),
+            },
+        }
+    }
+}
+
+/// The next phase, if it begins now, or why the release has failed.
+type Next = Result<Option<ReleasePhase>, String>;
+
+/// Whether there are enough requests for a comparison. Connections have no times.
+fn has_sample(served: &Served) -> bool {
+    served.timed >= evidence::SAMPLE || (served.timed == 0 && served.requests >= evidence::SAMPLE)
+}

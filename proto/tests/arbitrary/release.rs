@@ -1,0 +1,99 @@
+//! Random releases, their steps and their parts of the routing table.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use swarmlet_core::endpoints::Split;
+use swarmlet_core::model::{Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
+
+use super::{one_of, service_id, task_id, text, timestamp, version};
+
+fn phase() -> impl Strategy<Value = ReleasePhase> {
+    one_of(&[
+        ReleasePhase::Starting,
+        ReleasePhase::Offered,
+        ReleasePhase::Baking,
+        ReleasePhase::Checking,
+        ReleasePhase::Promoted,
+        ReleasePhase::Withdrawn,
+    ])
+}
+
+fn served() -> impl Strategy<Value = Served> {
+    let values = (any::<[u64; 3]>(), vec(any::<u64>(), 0..3));
+    values.prop_map(|([requests, errors, timed], slower)| Served {
+        requests,
+        errors,
+        timed,
+        slower,
+    })
+}
+
+fn counts() -> impl Strategy<Value = ReleaseCounts> {
+    (served(), served()).prop_map(|(new, old)| ReleaseCounts { new, old })
+}
+
+pub(super) fn release() -> BoxedStrategy<Box<Release>> {
+    let values = (
+        (phase(), any::<bool>(), text()),
+        (timestamp(), timestamp()),
+        (version(), version()),
+        any::<[u32; 3]>(),
+        (counts(), served()),
+    );
+    values
+        .prop_map(|(state, times, versions, numbers, (counts, before))| {
+            let (phase, is_warm, reason) = state;
+            let [percent, new_restarts, old_restarts] = numbers;
+            Box::new(Release {
+                phase,
+                since: times.0,
+                percent,
+                stable: versions.0,
+                round: versions.1,
+                is_warm,
+                counts,
+                counted_at: times.1,
+                before,
+                new_restarts,
+                old_restarts,
+                reason,
+            })
+        })
+        .boxed()
+}
+
+pub(super) fn step() -> impl Strategy<Value = ReleaseStep> {
+    let values = (
+        service_id(),
+        version(),
+        phase(),
+        any::<(u32, bool)>(),
+        counts(),
+        text(),
+    );
+    values.prop_map(
+        |(service, expected, phase, (percent, is_warm), counts, message)| ReleaseStep {
+            service,
+            expected,
+            phase,
+            percent,
+            is_warm,
+            counts,
+            message,
+        },
+    )
+}
+
+pub(super) fn splits() -> BoxedStrategy<Vec<Split>> {
+    let tasks = || vec(task_id(), 0..3);
+    let values = (service_id(), version(), any::<(u32, bool)>(), tasks(), tasks());
+    let split = values.prop_map(|(service, round, (percent, is_timed), new, old)| Split {
+        service,
+        round,
+        percent,
+        is_timed,
+        new,
+        old,
+    });
+    vec(split, 0..2).boxed()
+}
