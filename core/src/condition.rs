@@ -177,6 +177,9 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
         Some(UpdateState::Paused) => Some((Word::UpdatePaused, message.clone())),
         Some(UpdateState::RollbackPaused) => Some((Word::RollbackPaused, message.clone())),
         _ if service.waiting => Some((Word::Waiting, awaited(seen))),
+        Some(UpdateState::Updating) if service.undecided_release().is_some() => {
+            Some((Word::Updating, message.clone()))
+        }
         Some(UpdateState::Updating) => Some((Word::Updating, replaced(seen))),
         Some(UpdateState::RollbackStarted) => Some((Word::RollingBack, replaced(seen))),
         _ => None,
@@ -198,7 +201,8 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
         (None, None) if counts.is_complete() => (Word::Completed, None),
         (None, None) if counts.is_short() => (Word::Starting, obstacle(seen)),
         (None, None) if state == Some(UpdateState::RollbackCompleted) => {
-            (Word::RolledBack, message)
+            let reason = service.release().map(|release| release.reason.clone());
+            (Word::RolledBack, reason.or(message))
         }
         (None, None) => (Word::Running, trouble::recent_failure(seen)),
     }

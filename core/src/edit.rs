@@ -20,8 +20,8 @@ use crate::model::settings::Group;
 use crate::model::{
     Attachment, Autoscale, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec,
     FileKind, FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig,
-    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, ReleaseConfig, Resources, RestartPolicy,
-    Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, UpdateConfig,
+    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, ReleaseConfig, Resources,
+    RestartPolicy, Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, UpdateConfig,
 };
 
 pub use autoscale::keep_autoscaling;

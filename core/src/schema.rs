@@ -90,10 +90,7 @@ pub const FEATURES: &[Feature] = &[
     Feature {
         name: "a canary or a blue-green update",
         schema: 2,
-        is_used: |asked| match asked {
-            Asked::Service(spec) => !spec.release.is_empty(),
-            _ => matches!(asked, Asked::Command(Command::StepRelease(_))),
-        },
+        is_used: |asked| matches!(asked, Asked::Command(Command::StepRelease(_))),
     },
     Feature {
         name: "a schedule of backups",

@@ -5,7 +5,10 @@ use std::os::unix::fs::MetadataExt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{settings::InForce, table::{ListenAddress, SplitCounts}};
+use crate::{
+    settings::InForce,
+    table::{ListenAddress, SplitCounts},
+};
 
 /// The balancer has applied a table: every new connection uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

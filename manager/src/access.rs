@@ -35,7 +35,7 @@ pub(crate) enum Callers {
 }
 
 /// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 83] = [
+const RULES: [(&str, Callers); 84] = [
     (
         "/swarmlet.v1.BackupSchedules/ConfigureBackups",
         Callers::Managers,

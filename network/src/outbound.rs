@@ -105,8 +105,8 @@ impl Outbound {
             Target::Service(address) => self.serve_service(client, &source, address).await,
             Target::Task { node, end } => match self.connect_remote(&source, &node, end).await {
                 Ok(link) => {
- carry_remote(client, link, |_, _| {}).await;
- }
+                    carry_remote(client, link, |_, _| {}).await;
+                }
                 Err(_) => socket::reset(client),
             },
             Target::Resolver => {
@@ -120,13 +120,13 @@ impl Outbound {
     async fn serve_service(self: &Arc<Self>, client: TcpStream, source: &End, to: SocketAddrV4) {
         match self.connect_peer(source, to).await {
             Some(Path::Local(server)) => {
- carry_local(client, server, |_, _| {}).await;
- return;
- }
+                carry_local(client, server, |_, _| {}).await;
+                return;
+            }
             Some(Path::Remote(link)) => {
- carry_remote(client, link, |_, _| {}).await;
- return;
- }
+                carry_remote(client, link, |_, _| {}).await;
+                return;
+            }
             None => {}
         }
         let Some((path, lease)) = self.connect_service(&client, source, to).await else {

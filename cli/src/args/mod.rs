@@ -68,8 +68,8 @@ pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
 pub(crate) use service::{
-    CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs,
-    ServicePsArgs, ServiceRmArgs,
+    CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs,
+    ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{

@@ -11,7 +11,8 @@ use swarmlet_proto::v1::update_service_request::Change as Asked;
 use super::node::warn_of_ports;
 use super::tasks::{Listing, filter_tasks};
 use super::{
-    Failures, check_filters, create, label_matches, logs, now, passes, plan, promote, rebalance, update,
+    Failures, check_filters, create, label_matches, logs, now, passes, plan, promote, rebalance,
+    update,
 };
 use crate::args::{
     ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs, ServiceRmArgs,

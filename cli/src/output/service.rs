@@ -330,6 +330,9 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             line(name, &value);
         }
     }
+    for (name, value) in update::release_lines(&spec.release) {
+        line(name, &value);
+    }
     for (name, value) in spec.task.container().iter().flat_map(|it| container(it)) {
         line(name, &value);
     }

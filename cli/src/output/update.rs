@@ -1,6 +1,6 @@
 //! The update and rollback settings of a service, for `service inspect --pretty`.
 
-use swarmlet_core::model::UpdateConfig;
+use swarmlet_core::model::{Release, ReleaseConfig, UpdateConfig};
 
 use crate::values::shown_duration;
 
@@ -25,4 +25,22 @@ pub(super) fn lines(config: &UpdateConfig, order: &'static str) -> Vec<(&'static
     .into_iter()
     .filter_map(|(name, value)| Some((name, value?)))
     .collect()
+}
+
+/// The settings of a canary or of blue-green; nothing for a plain rolling update.
+pub(super) fn release_lines(config: &ReleaseConfig) -> Vec<(&'static str, String)> {
+    let strategy = match config.percent() {
+        None => return Vec::new(),
+        Some(Release::ALL) => (" Strategy:", config.strategy().to_string()),
+        Some(percent) => (" Canary:", format!("{percent}%")),
+    };
+    let mut lines = vec![
+        ("ReleaseConfig:", String::new()),
+        strategy,
+        (" Bake time:", shown_duration(config.bake())),
+        (" Warm-up:", shown_duration(config.warm_up())),
+        (" Promote:", config.promote().to_string()),
+    ];
+    lines.extend(config.test.clone().map(|test| (" Test:", test)));
+    lines
 }

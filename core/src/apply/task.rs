@@ -7,7 +7,8 @@ use super::{Change, Outcome, Rejection, failure, operation, release, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
-    Draining, NodeId, NodeState, PortSpec, Service, Shared, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+    Draining, NodeId, NodeState, PortSpec, Service, Shared, Task, TaskId, TaskSpec, TaskState,
+    TaskStatus, Timestamp, Version,
 };
 use crate::rules::network::task_networks;
 use crate::rules::{self, placement, slot};

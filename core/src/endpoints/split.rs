@@ -18,18 +18,21 @@ pub struct Split {
     pub percent: u32,
     /// Whether the times of requests count.
     pub is_timed: bool,
-    /// The live tasks of the current specification.
+    /// The live members of the current specification.
     pub new: Vec<TaskId>,
-    /// The other live tasks.
+    /// The other live members.
     pub old: Vec<TaskId>,
 }
 
 pub(super) fn derive(state: &State) -> Vec<Split> {
     let services = state.services().filter(|service| !service.removing);
     let split = |service: &Service| {
-        let release = service.undecided_release()?;
+        let release = service.release()?;
         let tasks = |is_old: bool| {
-            let live = state.tasks_of(&service.id).filter(|task| task.is_live());
+            // A task that is held back looks the same once it drains. Leaving this list changes the table, so that
+            // balancers acknowledge the drain.
+            let live = state.tasks_of(&service.id);
+            let live = live.filter(|task| task.is_live() && task.is_member());
             let own = live.filter(|task| service.is_outdated(task) == is_old);
             own.map(|task| task.id.clone()).collect::<Vec<_>>()
         };

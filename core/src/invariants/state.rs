@@ -169,9 +169,10 @@ pub(super) fn slots(state: &State) -> Result<(), Violation> {
     for ((service, slot), count) in slots {
         // A release has these for each of its two versions.
         let has_release = state.service(service).and_then(Service::release).is_some();
-        ensure(count <= MEMBERS_PER_SLOT * (1 + usize::from(has_release)), || {
-            format!("slot {slot} of service {service} has {count} members")
-        })?;
+        ensure(
+            count <= MEMBERS_PER_SLOT * (1 + usize::from(has_release)),
+            || format!("slot {slot} of service {service} has {count} members"),
+        )?;
     }
     for listener in endpoints::derive(state).listeners {
         for endpoint in listener.endpoints {

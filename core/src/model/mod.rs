@@ -120,8 +120,8 @@ pub use service::{Rebalance, Service, ServiceSpec};
 pub use setting_places::{Section, Setting};
 pub use settings::{
     CheckTiming, ContainerSettings, EndpointMode, EngineSettings, FailureAction, FailureRatio,
-    HealthTiming, InvalidRatio, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition, RestartPolicy, Strategy,
-    UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
+    HealthTiming, InvalidRatio, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition,
+    RestartPolicy, Strategy, UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 pub use shared::Shared;
 pub use signal::signal_number;

@@ -2,8 +2,8 @@
 
 use super::service::ServiceSpec;
 use super::settings::{
-    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, ReleaseConfig, RestartPolicy,
-    Row, Topic, UpdateConfig, Value,
+    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, ReleaseConfig,
+    RestartPolicy, Row, Topic, UpdateConfig, Value,
 };
 
 /// A place of a specification that contains a struct of the table.

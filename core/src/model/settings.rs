@@ -24,8 +24,8 @@ pub use ratio::{FailureRatio, InvalidRatio};
 pub use row::{Docker, Group, Row, Topic};
 pub use table::{
     CheckTiming, ContainerSettings, ENUMERATIONS, EndpointMode, EngineSettings, FailureAction,
-    GROUPS, HealthTiming, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition, RestartPolicy, Strategy,
-    UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
+    GROUPS, HealthTiming, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition,
+    RestartPolicy, Strategy, UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 pub(super) use table::{DRAIN_TIMEOUT, STOP_GRACE_PERIOD};
 pub use value::{Kind, Value, Word, Words};

@@ -29,7 +29,8 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service, replicas: u32) {
         .collect();
     if let Some(release) = service.undecided_release().filter(|_| !service.waiting) {
         let others = slots.iter();
-        let others = others.filter(|&(number, slot)| surplus.contains(number) || !slot.is_occupied());
+        let others =
+            others.filter(|&(number, slot)| surplus.contains(number) || !slot.is_occupied());
         let slots = side_by_side::Slots {
             kept,
             others: others.map(|(_, slot)| slot).collect(),

@@ -50,7 +50,9 @@ pub(super) fn reconcile(
         let mut next_new = None;
         if !service.is_updating() && !old.settled.is_empty() {
             new.give_up(pass);
-        } else if has_new(slot) || is_chosen {
+        } else if is_chosen {
+            next_new = slot.members().next().map(restart::Plan::update);
+        } else if has_new(slot) {
             next_new = new.keep(pass, service, None);
         }
         // A task is refused if its slot has changed, so a pass creates only one.

@@ -87,6 +87,11 @@ impl Finding {
         sum / RATIOS.len() as f64 >= CERTAINTY
     }
 
+    /// Whether only the new version had such requests.
+    pub(super) fn is_one_sided(&self) -> bool {
+        self.old.bad == 0
+    }
+
     /// Whether the new version fails so often that it must not be promoted, although it had too few requests for
     /// certainty.
     pub(super) fn is_glaring(&self) -> bool {

@@ -76,8 +76,8 @@ const RECORD_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::fr
 /// How long the old tasks of blue-green get to show that they fail as well.
 const CHECK_FOR: Duration = Duration::from_secs(30);
 
-/// Blue-green assumes that the old version had at least this many requests, and that the missing ones were good. It may
-/// have had none in the seconds before the switch.
+/// The old version of blue-green may have had no requests in the seconds before the switch. It is credited with good ones
+/// up to this number.
 const LEAST_REFERENCE: u64 = 100;
 
 /// The number of restarts that end a release at once. Tasks that fail for a common cause do so one after the other, so
@@ -108,13 +108,19 @@ pub struct Heard {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoPromotion {
     /// The latest update had no release.
-    #[error("service {0} has no canary or blue-green update: start one with `swarmlet service update`")]
+    #[error(
+        "service {0} has no canary or blue-green update: start one with `swarmlet service update`"
+    )]
     NoRelease(String),
     /// The release has failed, or the user has taken it back.
-    #[error("the update of service {0} was taken back or is paused: `swarmlet service inspect --pretty {0}` shows its state")]
+    #[error(
+        "the update of service {0} was taken back or is paused: `swarmlet service inspect --pretty {0}` shows its state"
+    )]
     Over(String),
     /// The new tasks start, or are under suspicion.
-    #[error("the new version of service {0} is not ready for a promotion: wait, and see `swarmlet service ps {0}`")]
+    #[error(
+        "the new version of service {0} is not ready for a promotion: wait, and see `swarmlet service ps {0}`"
+    )]
     NotReady(String),
 }
 
@@ -202,27 +208,39 @@ impl<'a> Case<'a> {
             }
             Some(_) => {}
         }
-        let next = self.restarts(MAX_RESTARTS).and_then(|()| match self.release.phase {
-            ReleasePhase::Starting => self.starting(),
-            ReleasePhase::Baking => self.baking(),
-            ReleasePhase::Checking => self.checking(),
-            ReleasePhase::Offered if !self.is_manual() && self.is_ready() => {
-                Ok(Some(ReleasePhase::Baking))
-            }
-            ReleasePhase::Offered | ReleasePhase::Promoted | ReleasePhase::Withdrawn => Ok(None),
-        });
+        let next = self
+            .restarts(MAX_RESTARTS)
+            .and_then(|()| match self.release.phase {
+                ReleasePhase::Starting => self.starting(),
+                ReleasePhase::Baking => self.baking(),
+                ReleasePhase::Checking => self.checking(),
+                ReleasePhase::Offered if !self.is_manual() && self.is_ready() => {
+                    Ok(Some(ReleasePhase::Baking))
+                }
+                ReleasePhase::Offered | ReleasePhase::Promoted | ReleasePhase::Withdrawn => {
+                    Ok(None)
+                }
+            });
         match next {
             Err(cause) => Some(self.fail(cause)),
             Ok(Some(phase)) => Some(self.step(phase, percent)),
-            Ok(None) => self.is_news().then(|| self.step(self.release.phase, percent)),
+            Ok(None) => self
+                .is_news()
+                .then(|| self.step(self.release.phase, percent)),
         }
     }
 
     fn starting(&self) -> Next {
         let (status, config) = (self.status, &self.service.spec.update);
         let slots = u32::try_from(self.new_slots()).unwrap_or(u32::MAX);
-        if config.max_failure_ratio().is_exceeded(status.failures, slots) {
-            let task = status.failed_task.as_ref().and_then(|id| self.state.task(id));
+        if config
+            .max_failure_ratio()
+            .is_exceeded(status.failures, slots)
+        {
+            let task = status
+                .failed_task
+                .as_ref()
+                .and_then(|id| self.state.task(id));
             let error = task.and_then(|task| task.status.error.as_deref());
             let error = error.unwrap_or("it exited");
             return Err(format!("a new task failed at its start: {error}"));
@@ -230,19 +248,18 @@ impl<'a> Case<'a> {
         if !self.is_ready() {
             return self.wait_for_tasks(config.monitor());
         }
-        Ok(Some(match self.release.is_blue_green() && self.is_manual() {
-            true => ReleasePhase::Offered,
-            false => ReleasePhase::Baking,
-        }))
+        Ok(Some(
+            match self.release.is_blue_green() && self.is_manual() {
+                true => ReleasePhase::Offered,
+                false => ReleasePhase::Baking,
+            },
+        ))
     }
 
     fn baking(&self) -> Next {
         let is_blue_green = self.release.is_blue_green();
         let old = match is_blue_green {
-            true => Served {
-                requests: self.release.before.requests.max(LEAST_REFERENCE),
-                ..self.release.before.clone()
-            },
+            true => reference(&self.release.before),
             false => self.counts.old.clone(),
         };
         let bake = self.service.spec.release.bake();
@@ -268,12 +285,14 @@ impl<'a> Case<'a> {
         let (new, old) = (&self.release.before, &self.counts.old);
         let is_over = self.is_informed && self.age() >= CHECK_FOR;
         let suspicion = evidence::suspicions(new, old).next();
-        match evidence::judge(new, old).or(suspicion.filter(|_| is_over)) {
+        match evidence::judge(new, old)
+            .or(suspicion.filter(|found| is_over && found.is_one_sided()))
+        {
             Some(finding) => Err(finding.to_string()),
             None if is_over && old.timed < evidence::SAMPLE && new.errors == 0 => {
                 Err("the new version answers more slowly than the old one did".to_owned())
             }
-            None if suspicion.is_some() || !(is_over || has_sample(old)) => Ok(None),
+            None if !is_over && (suspicion.is_some() || !has_sample(old)) => Ok(None),
             None if self.is_ready() => Ok(Some(ReleasePhase::Baking)),
             None => self.wait_for_tasks(CHECK_FOR),
         }
@@ -305,12 +324,15 @@ impl<'a> Case<'a> {
         });
         let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
         let seconds = limit.as_secs();
-        Err(format!("the new tasks were not ready within {seconds} s{cause}"))
+        Err(format!(
+            "the new tasks were not ready within {seconds} s{cause}"
+        ))
     }
 
     /// The time in this phase, without a wait for other services.
     fn age(&self) -> Duration {
-        self.now.since(self.release.since.max(self.status.started_at))
+        self.now
+            .since(self.release.since.max(self.status.started_at))
     }
 
     fn replicas(&self) -> u32 {
@@ -339,8 +361,11 @@ impl<'a> Case<'a> {
         let (release, (least, most)) = (self.release, RECORD_EVERY);
         let is_due = self.now.since(release.counted_at) >= (self.age() / 10).clamp(least, most);
         let message = || message::of(self.service, release.phase, release.percent, &self.counts);
-        self.is_warm() != release.is_warm
-            || (is_due && (self.counts != release.counts || message() != self.status.message))
+        let has_changed = match self.counts == release.counts {
+            true => message() != self.status.message,
+            false => is_due,
+        };
+        has_changed || self.is_warm() != release.is_warm
     }
 
     fn step(&self, phase: ReleasePhase, percent: u32) -> Command {
@@ -381,6 +406,19 @@ impl<'a> Case<'a> {
 
 /// The next phase, if it begins now, or why the release has failed.
 type Next = Result<Option<ReleasePhase>, String>;
+
+/// What blue-green compares the new version with. An old version that has failed repeatedly gets no credit.
+fn reference(before: &Served) -> Served {
+    let least = if before.errors < 3 {
+        LEAST_REFERENCE
+    } else {
+        0
+    };
+    Served {
+        requests: before.requests.max(least),
+        ..before.clone()
+    }
+}
 
 /// Whether there are enough requests for a comparison. Connections have no times.
 fn has_sample(served: &Served) -> bool {

@@ -183,7 +183,7 @@ impl<'a> Tally<'a> {
                 .filter(|_| self.aim != Aim::Tasks)
                 .map(|status| status.message.clone()),
             release: status
-                .filter(|status| status.state == UpdateState::Updating && status.release.is_some())
+                .filter(|status| status.is_active() && service.undecided_release().is_some())
                 .map(|status| status.message.clone()),
             by_node: service.spec.mode.is_global(),
             nowhere: orchestrator::nowhere(self.state, service).filter(|_| self.total == 0),

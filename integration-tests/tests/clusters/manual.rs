@@ -63,6 +63,12 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `aws::moto` tries the policies that it installs"),
     ),
     (
+        "docs/releases.md",
+        DoesNotRun(
+            "needs a version that fails, and traffic: `updates::releases` runs its commands",
+        ),
+    ),
+    (
         "docs/volume-backups.md",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
     ),

@@ -12,6 +12,7 @@ mod no_connection_lost;
 mod one_replica;
 mod placement;
 mod ports;
+mod releases;
 mod restart;
 mod slow_starter;
 pub(crate) mod traffic;

@@ -84,7 +84,9 @@ impl Splits {
             });
             round.is_timed.store(split.is_timed, Ordering::Relaxed);
             for (ids, is_new) in [(&split.new, true), (&split.old, false)] {
-                let members = ids.iter().map(|id| (id.clone(), (Arc::clone(&round), is_new)));
+                let members = ids
+                    .iter()
+                    .map(|id| (id.clone(), (Arc::clone(&round), is_new)));
                 next.members.extend(members);
             }
             next.rounds.push(round);
@@ -156,7 +158,7 @@ impl Port {
         let (new, old) = (group(true), group(false));
         let is_mixed = !new.is_empty() && !old.is_empty();
         let percent = new.first().and_then(member).map(|one| one.0.percent);
-        let is_http = listener.is_http();
+        let is_http = listener.tls.as_ref().is_some_and(|tls| !tls.raw);
         for tracked in choice.tracked.values() {
             // A port that leads to one group only, such as a test port, would spoil the comparison.
             let found = splits.members.get(&tracked.endpoint.id);
@@ -255,7 +257,8 @@ mod tests {
     fn port(ids: &[&str], policy: &str, splits: &Splits) -> Port {
         let endpoint = |id| json!({"id": id, "address": "10.0.0.1:20000", "state": "ready"});
         let endpoints: Vec<_> = ids.iter().map(endpoint).collect();
-        let listener = json!({"port": 80, "service": "web", "policy": policy, "endpoints": endpoints});
+        let listener =
+            json!({"port": 80, "service": "web", "policy": policy, "endpoints": endpoints});
         let listener: Listener = serde_json::from_value(listener).unwrap();
         let port = Port::new(listener.listen, Hub::new());
         let mut keys = (1..).map(EndpointKey);
@@ -292,7 +295,8 @@ mod tests {
     fn a_group_without_a_healthy_endpoint_gets_nothing() {
         let splits = Splits::default().next(&[split(1, 50)]);
         let port = port(&["a", "new", "b"], "round_robin", &splits);
-        let mut ejections = (0..10).filter_map(|_| port.observe(EndpointKey(2), Outcome::Refused, ""));
+        let mut ejections =
+            (0..10).filter_map(|_| port.observe(EndpointKey(2), Outcome::Refused, ""));
         assert!(ejections.next().is_some());
         connect(&port, 100);
         assert_eq!(splits.counts()[0].old.requests, 100);

@@ -480,12 +480,14 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         https::table(),
         release::splits(),
     )
-        .prop_map(|(version, listeners, relays, networks, https, splits)| Table {
-            splits,
-            https,
-            version,
-            listeners,
-            relays,
-            networks,
-        })
+        .prop_map(
+            |(version, listeners, relays, networks, https, splits)| Table {
+                splits,
+                https,
+                version,
+                listeners,
+                relays,
+                networks,
+            },
+        )
 }

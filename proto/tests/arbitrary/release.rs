@@ -86,7 +86,13 @@ pub(super) fn step() -> impl Strategy<Value = ReleaseStep> {
 
 pub(super) fn splits() -> BoxedStrategy<Vec<Split>> {
     let tasks = || vec(task_id(), 0..3);
-    let values = (service_id(), version(), any::<(u32, bool)>(), tasks(), tasks());
+    let values = (
+        service_id(),
+        version(),
+        any::<(u32, bool)>(),
+        tasks(),
+        tasks(),
+    );
     let split = values.prop_map(|(service, round, (percent, is_timed), new, old)| Split {
         service,
         round,

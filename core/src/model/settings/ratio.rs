@@ -34,7 +34,9 @@ impl FailureRatio {
 
 /// The error for a text that is not a share from 0 to 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid ratio {0:?}: expected a number from 0 to 1 or a whole percentage, such as 0.25 or 25%")]
+#[error(
+    "invalid ratio {0:?}: expected a number from 0 to 1 or a whole percentage, such as 0.25 or 25%"
+)]
 pub struct InvalidRatio(pub String);
 
 impl FromStr for FailureRatio {

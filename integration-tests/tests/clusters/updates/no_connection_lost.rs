@@ -153,7 +153,7 @@ fn restart_balancer(host: &Host) {
 }
 
 /// Kills the leader's daemon, and waits until another one leads and all three are there again.
-fn kill_leader(cluster: &Cluster, leader: usize) {
+pub(super) fn kill_leader(cluster: &Cluster, leader: usize) {
     let killed = &cluster.hosts[leader];
     let asked = &cluster.hosts[(leader + 1) % 3];
     let daemon = killed.daemon().unwrap();

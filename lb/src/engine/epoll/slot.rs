@@ -289,7 +289,10 @@ impl Slot {
             );
             // After a timeout, the host is the likely cause.
             let kind = error.kind();
-            let is_reset = matches!(kind, io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
+            let is_reset = matches!(
+                kind,
+                io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+            );
             if is_reset && side == Side::Endpoint {
                 endpoint.compare_reset();
             }

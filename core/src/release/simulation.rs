@@ -1,0 +1,222 @@
+//! Releases under random traffic. Three balancers follow the real table, their reports are late or lost, and the leader
+//! changes. `PROPTEST_RNG_SEED` chooses the first seed.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::tests::{BAKE, Edit, Rig, blue_green, canary};
+use super::{Counted, Heard};
+use crate::endpoints::{self, Split};
+use crate::model::{ReleaseCounts, ReleasePhase, Served};
+use crate::random::Random;
+use crate::testing::World;
+
+/// Daemons read the counts this often.
+const TICK: Duration = Duration::from_millis(250);
+
+const SEEDS: u64 = 200;
+
+/// How a version answers.
+#[derive(Clone, Copy)]
+struct Quality {
+    errors_per_mille: u64,
+    ms: u64,
+}
+
+const GOOD: Quality = failing(5);
+
+const fn failing(errors_per_mille: u64) -> Quality {
+    Quality {
+        errors_per_mille,
+        ms: 20,
+    }
+}
+
+/// How the new and the old version answers, by the time for which the new one has had traffic.
+type Versions<'a> = &'a dyn Fn(Duration) -> [Quality; 2];
+
+struct Outcome {
+    seed: u64,
+    is_taken_back: bool,
+    /// The number of requests that the new version got.
+    requests: u64,
+}
+
+struct Balancer {
+    /// A balancer gets each table one tick late.
+    split: Split,
+    counts: ReleaseCounts,
+    reported: Option<Counted>,
+}
+
+impl Balancer {
+    /// Serves a request, and returns whether the new version got it.
+    fn serve(&mut self, [new, old]: [Quality; 2], random: &mut Random) -> bool {
+        let is_new = random.below(100) < u64::from(self.split.percent);
+        let (served, quality) = match is_new {
+            true => (&mut self.counts.new, new),
+            false => (&mut self.counts.old, old),
+        };
+        served.requests += 1;
+        served.errors += u64::from(random.below(1000) < quality.errors_per_mille);
+        if self.split.is_timed {
+            // One request in 25 takes eight times as long.
+            let ms = quality.ms * if random.below(25) == 0 { 8 } else { 1 };
+            served.timed += 1;
+            served.slower.resize(Served::BOUNDS, 0);
+            for (position, count) in served.slower.iter_mut().enumerate() {
+                *count += u64::from(ms > Served::bound_ms(position));
+            }
+        }
+        is_new
+    }
+
+    fn report(&mut self) {
+        self.reported = Some(Counted {
+            service: self.split.service.clone(),
+            round: self.split.round,
+            counts: self.counts.clone(),
+        });
+    }
+
+    fn follow(&mut self, split: &Split) {
+        if self.split.round != split.round {
+            self.counts = ReleaseCounts::default();
+        }
+        self.split.clone_from(split);
+    }
+}
+
+/// Runs a release until its verdict, with this many requests in each tick.
+fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
+    let mut random = Random::new(seed);
+    let (state, now) = (start.world.state.clone(), start.world.now);
+    let mut rig = Rig {
+        world: World { state, now },
+        heard: start.heard.clone(),
+    };
+    let mut table = endpoints::derive(&rig.world.state);
+    let mut balancers = [0, 1, 2].map(|_| Balancer {
+        split: table.splits[0].clone(),
+        counts: ReleaseCounts::default(),
+        reported: None,
+    });
+    let (mut requests, mut time) = (0, Duration::ZERO);
+    for _ in 0..100 * BAKE.as_secs() {
+        for _ in 0..rate {
+            let balancer = &mut balancers[usize::try_from(random.below(3)).unwrap()];
+            requests += u64::from(balancer.serve(versions(time), &mut random));
+        }
+        if rig.service().undecided_release().is_none() {
+            let is_taken_back = rig.phase() == Some(ReleasePhase::Withdrawn);
+            return Outcome {
+                seed,
+                is_taken_back,
+                requests,
+            };
+        }
+        if table.version != rig.world.state.version() {
+            table = endpoints::derive(&rig.world.state);
+        }
+        let is_election = random.below(200) == 0;
+        for balancer in &mut balancers {
+            if is_election {
+                balancer.reported = None;
+            } else if random.below(10) != 0 {
+                balancer.report();
+            }
+            balancer.follow(&table.splits[0]);
+        }
+        let reports = balancers.iter().filter_map(|one| one.reported.clone());
+        rig.heard = Heard {
+            counted: reports.collect(),
+            leader_for: match is_election {
+                true => Duration::ZERO,
+                false => rig.heard.leader_for + TICK,
+            },
+        };
+        rig.world.pass(TICK);
+        rig.decide();
+        if requests > 0 {
+            time += TICK;
+        }
+    }
+    panic!("seed {seed}: no verdict");
+}
+
+fn seeds() -> Range<u64> {
+    let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap_or(0));
+    first..first + SEEDS
+}
+
+fn outcomes(edit: Edit, rate: u64, versions: Versions<'_>) -> Vec<Outcome> {
+    let mut start = Rig::new(edit);
+    start.run(1);
+    let outcomes = seeds().map(|seed| play(&start, seed, rate, versions));
+    outcomes.collect()
+}
+
+fn taken_back(outcomes: Vec<Outcome>) -> Vec<u64> {
+    let taken_back = outcomes.into_iter().filter(|one| one.is_taken_back);
+    taken_back.map(|one| one.seed).collect()
+}
+
+#[track_caller]
+fn check_taken_back(edit: Edit, new: Quality, most_requests: u64) {
+    for one in outcomes(edit, 2, &|_| [new, GOOD]) {
+        let (seed, requests) = (one.seed, one.requests);
+        assert!(one.is_taken_back, "seed {seed}: promoted");
+        assert!(
+            requests <= most_requests,
+            "seed {seed}: {requests} requests"
+        );
+    }
+}
+
+#[test]
+fn a_version_that_always_fails_gets_at_most_30_requests() {
+    check_taken_back(canary, failing(1000), 30);
+    check_taken_back(blue_green, failing(1000), 30);
+}
+
+#[test]
+fn a_canary_that_fails_a_fifth_of_its_requests_gets_at_most_150() {
+    check_taken_back(canary, failing(200), 150);
+}
+
+#[test]
+fn fewer_than_one_percent_of_healthy_releases_are_taken_back() {
+    for edit in [canary as Edit, blue_green] {
+        let cases = [(1, 0), (1, 5), (16, 5), (16, 50), (4, 20)];
+        let mut seeds = Vec::new();
+        for (rate, errors) in cases {
+            seeds.extend(taken_back(outcomes(edit, rate, &|_| [failing(errors); 2])));
+        }
+        let releases = SEEDS * cases.len() as u64;
+        assert!((seeds.len() as u64) < releases / 100, "seeds {seeds:?}");
+    }
+}
+
+#[test]
+fn an_outage_of_both_versions_does_not_count() {
+    let outage = |time: Duration| match time.as_secs() {
+        20..40 => [failing(1000); 2],
+        _ => [GOOD; 2],
+    };
+    for edit in [canary as Edit, blue_green] {
+        let seeds = taken_back(outcomes(edit, 4, &outage));
+        assert!((seeds.len() as u64) < SEEDS / 40, "seeds {seeds:?}");
+    }
+}
+
+#[test]
+fn the_warm_up_excuses_only_slowness() {
+    let slow = Quality { ms: 900, ..GOOD };
+    let count = |new: Quality, seconds: u64| {
+        let versions = |time: Duration| [if time.as_secs() < seconds { new } else { GOOD }, GOOD];
+        taken_back(outcomes(canary, 4, &versions)).len() as u64
+    };
+    assert!(count(slow, 25) < SEEDS / 40);
+    assert_eq!(count(slow, 60), SEEDS);
+    assert_eq!(count(failing(1000), 25), SEEDS);
+}

@@ -1,0 +1,419 @@
+use super::*;
+use crate::endpoints::{self, EndpointState};
+use crate::model::{
+    Availability, EndpointMode, LbPolicy, NodeState, PortMode, ServiceMode, ServiceSpec, Task,
+    TaskState, UpdateStrategy,
+};
+use crate::testing::{World, ingress, service_id, spec, volume};
+use crate::verdict::{self, Aim, Goal, Report, Verdict};
+
+pub(super) const BAKE: Duration = Duration::from_secs(60);
+
+pub(super) type Edit = fn(&mut ServiceSpec);
+
+pub(super) fn canary(spec: &mut ServiceSpec) {
+    spec.release.canary = "25%".parse().ok();
+}
+
+pub(super) fn blue_green(spec: &mut ServiceSpec) {
+    spec.release.strategy = Some(UpdateStrategy::BlueGreen);
+}
+
+/// Three nodes whose agents obey at once, and four tasks of `web` behind port 80 and the test port 81.
+pub(super) struct Rig {
+    pub(super) world: World,
+    pub(super) heard: Heard,
+}
+
+impl Rig {
+    /// The update from image `1` to image `2` has just been accepted.
+    pub(super) fn new(edit: impl FnOnce(&mut ServiceSpec)) -> Self {
+        let mut web = spec("web", 4);
+        web.task.containers[0].image = "1".to_owned();
+        web.ports = vec![ingress(80, 80), ingress(81, 80)];
+        web.release.bake = Some(BAKE);
+        web.release.test = Some("81".to_owned());
+        let heard = Heard {
+            counted: Vec::new(),
+            leader_for: REPORTS_ARRIVE,
+        };
+        let world = World::new(3);
+        let mut rig = Self { world, heard };
+        rig.world.create(1, web);
+        rig.run(10);
+        rig.world.update(1, |spec| {
+            spec.task.containers[0].image = "2".to_owned();
+            edit(spec);
+        });
+        rig
+    }
+
+    /// The same, a few seconds after the new tasks have become ready.
+    fn ready(edit: impl FnOnce(&mut ServiceSpec)) -> Self {
+        let mut rig = Self::new(edit);
+        rig.run(8);
+        rig
+    }
+
+    pub(super) fn run(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.world.settle();
+            for task in self.world.members() {
+                if task.node.is_some() && task.status.state < TaskState::Ready {
+                    self.world.report(&task.id, TaskState::Ready);
+                }
+            }
+            self.world.run_all();
+            let tasks = self.world.state.tasks();
+            let leaving = tasks.filter(|task| task.is_live() && !task.is_member());
+            let leaving: Vec<Task> = leaving.cloned().collect();
+            for task in leaving {
+                let (id, desired) = (task.id.clone(), TaskState::Shutdown);
+                self.world.ok(Command::SetDesired { id, desired });
+                let now = self.world.state.task(&task.id);
+                if now.is_some_and(|now| now.is_live() && now.node.is_some()) {
+                    self.world.report(&task.id, TaskState::Shutdown);
+                }
+            }
+            self.decide();
+            self.world.pass(Duration::from_secs(1));
+        }
+    }
+
+    pub(super) fn decide(&mut self) {
+        for command in advance(&self.world.state, &self.heard, self.world.now) {
+            self.world.ok(command);
+        }
+    }
+
+    pub(super) fn service(&self) -> &Service {
+        self.world.state.service(&service_id(1)).unwrap()
+    }
+
+    pub(super) fn phase(&self) -> Option<ReleasePhase> {
+        self.service().release().map(|release| release.phase)
+    }
+
+    fn status(&self) -> &UpdateStatus {
+        self.service().update_status.as_ref().unwrap()
+    }
+
+    /// Reports errors and requests of the new and of the old version, and lets the leader decide.
+    fn count(&mut self, new: (u64, u64), old: (u64, u64)) {
+        let served = |(errors, requests)| Served {
+            requests,
+            errors,
+            ..Served::default()
+        };
+        self.heard.counted = vec![Counted {
+            service: service_id(1),
+            round: self.service().release().unwrap().round,
+            counts: ReleaseCounts {
+                new: served(new),
+                old: served(old),
+            },
+        }];
+        self.decide();
+    }
+
+    /// The images of all members, sorted.
+    fn images(&self) -> String {
+        images(self.world.members().iter())
+    }
+
+    /// The images that get new connections on a port.
+    fn serving(&self, port: u16) -> String {
+        let table = endpoints::derive(&self.world.state);
+        let mut listeners = table.listeners.iter();
+        let listener = listeners.find(|one| one.listen.port == port).unwrap();
+        let ready = listener.endpoints.iter();
+        let ready = ready.filter(|one| one.state == EndpointState::Ready);
+        images(ready.filter_map(|one| self.world.state.task(&one.task)))
+    }
+
+    /// Lets all running tasks of an image fail.
+    fn crash(&mut self, image: &str) {
+        for task in self.world.members() {
+            if task.spec.containers[0].image == image && task.status.state == TaskState::Running {
+                self.world.report(&task.id, TaskState::Failed);
+            }
+        }
+    }
+
+    fn promote(&mut self) -> Result<bool, NoPromotion> {
+        let command = promote(&self.world.state, self.service(), self.world.now)?;
+        let is_change = command.is_some();
+        self.world.propose(command);
+        Ok(is_change)
+    }
+
+    fn report(&self) -> Report {
+        let goal = Goal {
+            aim: Aim::Update,
+            since: Timestamp(1),
+            earlier_update: None,
+            patience: verdict::PATIENCE,
+        };
+        verdict::judge(&self.world.state, &service_id(1), &goal, self.world.now)
+    }
+}
+
+fn images<'a>(tasks: impl Iterator<Item = &'a Task>) -> String {
+    let images = tasks.map(|task| task.spec.containers[0].image.as_str());
+    let mut images: Vec<&str> = images.collect();
+    images.sort_unstable();
+    images.concat()
+}
+
+#[test]
+fn a_good_canary_bakes_and_the_update_goes_on() {
+    let mut rig = Rig::new(canary);
+    rig.run(2);
+    assert_eq!([rig.images(), rig.serving(80)], ["11112", "1111"]);
+    rig.run(6);
+    assert_eq!([rig.serving(80), rig.serving(81)], ["11112", "2"]);
+    let splits = endpoints::derive(&rig.world.state).splits;
+    let split = &splits[0];
+    assert_eq!(
+        (split.percent, split.new.len(), split.old.len()),
+        (25, 1, 4)
+    );
+    assert!(!split.is_timed);
+    rig.count((0, 40), (1, 120));
+    rig.run(40);
+    assert!(endpoints::derive(&rig.world.state).splits[0].is_timed);
+    assert_eq!(
+        rig.report().progress.release.unwrap(),
+        "canary: 25 % of requests; new 0 errors in 40, old 1 in 120"
+    );
+    assert_eq!(rig.images(), "11112");
+    rig.run(60);
+    assert_eq!(rig.status().state, UpdateState::Completed);
+    assert_eq!([rig.serving(80), rig.serving(81)], ["2222", "2222"]);
+    assert_eq!(warning(rig.service()), None);
+}
+
+#[test]
+fn a_bad_canary_leaves_the_table_at_once_and_fails_the_verdict() {
+    let mut rig = Rig::ready(canary);
+    let mut before = rig.world.members();
+    before.retain(|task| rig.service().is_outdated(task));
+    rig.count((14, 15), (0, 47));
+    assert_eq!(rig.serving(80), "1111");
+    rig.run(5);
+    assert_eq!(rig.world.members(), before);
+    assert_eq!(
+        rig.report().failure().unwrap().reason,
+        "service web rolled back: the new version fails 93 % of its requests, the old one 0 % (14 of 15, and 0 of 47)"
+    );
+    assert!(matches!(rig.promote(), Err(NoPromotion::Over(_))));
+}
+
+#[test]
+fn few_requests_are_said_to_be_few_unless_most_of_them_failed() {
+    let mut rig = Rig::ready(canary);
+    rig.count((0, 2), (0, 5));
+    rig.run(3);
+    let message = &rig.status().message;
+    assert!(
+        message.ends_with("too few requests to confirm it"),
+        "{message}"
+    );
+    rig.run(100);
+    assert_eq!(rig.images(), "2222");
+    assert!(
+        warning(rig.service())
+            .unwrap()
+            .contains("it got 2, and needs 30")
+    );
+
+    let mut rig = Rig::ready(canary);
+    rig.count((2, 2), (0, 5));
+    assert_eq!(rig.phase(), Some(ReleasePhase::Baking));
+    rig.run(100);
+    assert_eq!(rig.images(), "1111");
+}
+
+#[test]
+fn a_manual_canary_waits_longer_than_the_progress_deadline() {
+    let mut rig = Rig::new(|spec| {
+        canary(spec);
+        spec.release.promote = Some(Promotion::Manual);
+    });
+    assert!(matches!(rig.promote(), Err(NoPromotion::NotReady(_))));
+    rig.run(8);
+    rig.world.pass(Duration::from_secs(86_400));
+    rig.run(2);
+    assert_eq!(rig.images(), "11112");
+    assert_eq!(rig.report().verdict, Verdict::Open);
+    assert_eq!([rig.promote(), rig.promote()], [Ok(true), Ok(false)]);
+    rig.run(40);
+    assert_eq!(rig.status().state, UpdateState::Completed);
+}
+
+#[test]
+fn blue_green_switches_with_one_entry_in_each_direction() {
+    let mut rig = Rig::ready(|spec| {
+        blue_green(spec);
+        spec.release.promote = Some(Promotion::Manual);
+    });
+    assert_eq!([rig.serving(80), rig.serving(81)], ["1111", "2222"]);
+    assert_eq!([rig.promote(), rig.promote()], [Ok(true), Ok(false)]);
+    assert_eq!(rig.serving(80), "2222");
+    rig.run(30);
+    assert_eq!(rig.images(), "11112222");
+    rig.world.ok(Command::RollbackService {
+        id: service_id(1),
+        expected: rig.service().version,
+        message: "by hand".to_owned(),
+    });
+    assert_eq!(rig.serving(80), "1111");
+    rig.run(5);
+    assert_eq!(rig.status().state, UpdateState::RollbackCompleted);
+}
+
+#[test]
+fn blue_green_is_taken_back_only_if_the_old_version_does_better() {
+    let check = |old, expected| {
+        let mut rig = Rig::ready(blue_green);
+        rig.count((10, 10), (0, 0));
+        assert_eq!(rig.phase(), Some(ReleasePhase::Checking));
+        assert_eq!(rig.serving(80), "1111");
+        rig.count((0, 0), old);
+        assert_eq!(rig.phase(), Some(expected));
+        rig
+    };
+    check((0, 40), ReleasePhase::Withdrawn);
+    let mut rig = check((20, 20), ReleasePhase::Baking);
+    rig.count((500, 500), (0, 0));
+    assert_eq!(rig.serving(80), "2222");
+    rig.run(70);
+    assert_eq!(rig.images(), "2222");
+}
+
+#[test]
+fn each_version_is_restarted_moved_and_scaled_with_its_own_image() {
+    let mut rig = Rig::ready(blue_green);
+    rig.crash("1");
+    rig.run(3);
+    assert_eq!(rig.images(), "11112222");
+    rig.world.availability(1, Availability::Drain);
+    rig.run(3);
+    rig.world.node_is(2, NodeState::Down);
+    rig.run(3);
+    assert_eq!(rig.world.spread(), [0, 0, 8]);
+    rig.world.scale(1, 5);
+    rig.run(3);
+    assert_eq!([rig.images(), rig.serving(80)], ["1111122222", "22222"]);
+    rig.world.scale(1, 1);
+    rig.run(3);
+    assert_eq!(rig.images(), "12");
+}
+
+#[test]
+fn restarts_count_unless_both_versions_have_them() {
+    for (images, expected) in [
+        (&["2"][..], ReleasePhase::Withdrawn),
+        (&["1", "2"][..], ReleasePhase::Baking),
+    ] {
+        let mut rig = Rig::ready(canary);
+        for _ in 0..MAX_RESTARTS {
+            images.iter().for_each(|image| rig.crash(image));
+            rig.run(8);
+        }
+        assert_eq!(rig.phase(), Some(expected));
+    }
+}
+
+#[test]
+fn a_new_task_that_fails_at_its_start_is_taken_back() {
+    let mut rig = Rig::new(canary);
+    rig.run(1);
+    rig.crash("2");
+    rig.run(5);
+    assert_eq!(rig.status().state, UpdateState::RollbackCompleted);
+    assert_eq!(rig.images(), "1111");
+}
+
+#[test]
+fn a_further_update_replaces_the_canary_and_ignores_its_counts() {
+    let mut rig = Rig::ready(canary);
+    rig.count((3, 4), (0, 9));
+    let image = |image: &'static str| {
+        move |spec: &mut ServiceSpec| spec.task.containers[0].image = image.to_owned()
+    };
+    rig.world.update(1, image("3"));
+    rig.run(12);
+    assert_eq!(rig.serving(80), "11113");
+    assert_eq!(rig.service().release().unwrap().counts.new.requests, 0);
+    // Deploying the old file again is a rollback.
+    rig.world.update(1, image("1"));
+    assert_eq!(rig.serving(80), "1111");
+    rig.run(5);
+    assert_eq!(rig.status().state, UpdateState::Completed);
+}
+
+#[test]
+fn a_new_leader_promotes_nothing_before_the_nodes_have_reported() {
+    let mut rig = Rig::ready(canary);
+    rig.heard = Heard::default();
+    rig.run(100);
+    assert_eq!(rig.phase(), Some(ReleasePhase::Baking));
+    rig.count((30, 30), (0, 90));
+    assert_eq!(rig.phase(), Some(ReleasePhase::Withdrawn));
+}
+
+#[test]
+fn slow_answers_count_from_twice_the_usual_time() {
+    let served = |slower: &[u64]| Served {
+        requests: 100,
+        errors: 0,
+        timed: 100,
+        slower: slower.to_vec(),
+    };
+    let check = |new: &[u64], old: &[u64]| {
+        evidence::judge(&served(new), &served(old)).map(|found| found.to_string())
+    };
+    assert_eq!(check(&[100], &[]), None);
+    assert_eq!(check(&[100, 100, 5], &[100, 3]), None);
+    assert_eq!(check(&[100; 6], &[100; 6]), None);
+    assert_eq!(
+        check(&[100, 100, 60], &[100, 3, 1]).unwrap(),
+        "the new version needs more than 200 ms for 60 % of its requests, the old one 1.0 % (60 of 100, and 1 of 100)"
+    );
+}
+
+#[test]
+fn services_that_cannot_run_twice_are_refused_with_the_reason() {
+    let cases: [(Edit, &str); 8] = [
+        (
+            |spec| spec.task.containers[0].mounts.push(volume("data")),
+            "two versions would write to volume data",
+        ),
+        (|spec| spec.mode = ServiceMode::Global {}, "not replicated"),
+        (|spec| spec.ports[0].mode = PortMode::Host, "mode=host"),
+        (
+            |spec| spec.lb.endpoint_mode = Some(EndpointMode::Dnsrr),
+            "dnsrr",
+        ),
+        (
+            |spec| spec.lb.policy = Some(LbPolicy::SourceHash),
+            "source-hash",
+        ),
+        (|spec| spec.release.canary = "60%".parse().ok(), "up to 50%"),
+        (
+            |spec| spec.release.test = Some("81".to_owned()),
+            "no port or name \"81\"",
+        ),
+        (blue_green, "choose one of the two"),
+    ];
+    for (edit, expected) in cases {
+        let mut web = spec("web", 1);
+        web.ports = vec![ingress(80, 80)];
+        canary(&mut web);
+        web.validate().unwrap();
+        edit(&mut web);
+        let error = web.validate().unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
