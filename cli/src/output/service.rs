@@ -330,10 +330,11 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             line(name, &value);
         }
     }
-    for (name, value) in update::release_lines(&spec.release) {
-        line(name, &value);
-    }
-    for (name, value) in spec.task.container().iter().flat_map(|it| container(it)) {
+    let (release, first) = (update::release_lines(&spec.release), spec.task.container());
+    for (name, value) in release
+        .into_iter()
+        .chain(first.into_iter().flat_map(container))
+    {
         line(name, &value);
     }
     let engine = spec.task.container().map(|it| engine::lines(&it.engine));

@@ -142,6 +142,7 @@ impl<'a> Side<'a> {
         for task in &self.displaced {
             let is_over = stays.status.state == TaskState::Running
                 || (slot::is_refused(stays) && is_evicted(pass.state, task))
+                || pass.state.hold_of(task).is_some()
                 || notices::is_last_call(pass.state, task, pass.now);
             if is_over {
                 pass.give_up(service, task, Some(stays));
