@@ -1,9 +1,11 @@
-//! The access log: one line for each connection, written when the connection ends.
+//! The access log: one line for each connection and each HTTP request, written when it ends.
 //!
 //! Engine threads put records into a queue of fixed size and never wait; a separate thread
 //! writes them. If the disk or the reader of a pipe is too slow, records are dropped and
 //! counted. The balancer's own log reports how many.
 
+mod request;
+mod text;
 mod writer;
 
 use std::{
@@ -16,11 +18,12 @@ use std::{
     time::{Instant, SystemTime},
 };
 
+pub(crate) use self::request::RequestRecord;
 use self::writer::Writer;
 pub use crate::settings::{AccessLog, Format};
 use crate::{connection::Moved, port::Port, table::ListenAddress};
 
-/// Maximum number of queued records: about one second of a busy node, roughly 4 MiB.
+/// Maximum number of queued records: about one second of a busy node, roughly 5 MiB.
 const QUEUE: usize = 16_384;
 
 /// How a connection ended.
@@ -54,11 +57,17 @@ pub(crate) struct Record {
     end: End,
 }
 
+#[derive(Debug)]
+enum Queued {
+    Connection(Record),
+    Request(RequestRecord),
+}
+
 /// The handle to the access log and its writer thread.
 #[derive(Debug)]
 pub(crate) struct Log {
     target: AccessLog,
-    queue: SyncSender<Record>,
+    queue: SyncSender<Queued>,
     /// Number of records that could not be written, including those of earlier logs.
     dropped: Arc<AtomicU64>,
     trouble: Trouble,
@@ -124,7 +133,11 @@ impl Log {
         self.trouble.get()
     }
 
-    fn put(&self, record: Record) {
+    pub(crate) fn put_request(&self, record: RequestRecord) {
+        self.put(Queued::Request(record));
+    }
+
+    fn put(&self, record: Queued) {
         if self.queue.try_send(record).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -195,7 +208,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.log.put(Record {
+        self.log.put(Queued::Connection(Record {
             began: self.began,
             duration_ms: self.elapsed_ms(),
             connect_ms: self.connect_ms,
@@ -206,6 +219,6 @@ impl Drop for Entry {
             endpoint: self.endpoint.take(),
             moved: self.moved,
             end: self.end,
-        });
+        }));
     }
 }

@@ -326,22 +326,26 @@ impl Balancer {
                 .or_default()
                 .push(listener);
         }
-        for (listen, listed) in by_address {
+        for (&listen, listed) in &by_address {
             let published = self.published.entry(listen).or_insert_with_key(new);
-            published.update(&listed, &self.https, &mut self.removed);
+            let redirected = table.redirected(listen);
+            published.update(listed, redirected, &self.https, &mut self.removed);
             // Hosts are looked up again even if the listener is unchanged, because the
             // table may have new hosts.
             for (listener, port) in published.listeners() {
                 port.set_hosts(|id| self.hosts.get(id).cloned(), listener);
             }
         }
-        for redirect in &table.redirects {
+        let redirects = table.redirects.iter();
+        for redirect in redirects.filter(|one| !by_address.contains_key(&one.listen)) {
             let target = self.published.get(&redirect.to).and_then(Published::front);
             let published = self
                 .published
                 .entry(redirect.listen)
                 .or_insert_with_key(new);
-            published.vacate(target.map(|front| front.redirecting()), &mut self.removed);
+            let both = target.zip(table.redirected(redirect.listen));
+            let front = both.map(|(target, redirected)| target.redirecting(redirected));
+            published.vacate(front, &mut self.removed);
         }
         self.https.close_unwanted();
     }

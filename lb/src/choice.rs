@@ -355,6 +355,7 @@ mod tests {
                 is_private: false,
             }],
             tls: None,
+            route: None,
         };
         chooser.update(vec![
             listener(80, "one"),

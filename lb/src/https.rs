@@ -1,4 +1,4 @@
-//! Ports that end TLS, and ports that redirect to them.
+//! Ports that end TLS, ports with routes for plain HTTP, and ports that redirect to HTTPS.
 //!
 //! The engines accept the clients of all ports. If a port has a [`Front`], they pass the client
 //! to a thread of this module.
@@ -9,15 +9,16 @@
 //!                        +--> tunnel                                    raw
 //! ```
 //!
-//! After an optional PROXY header, the server name selects the certificate. The host of each request selects the
-//! listener; endpoints get HTTP/1.1. The threads start when clients need them, at most one per core. Each has its own
-//! tokio runtime and its own kept connections to endpoints. Each request chooses an endpoint with the same policies,
-//! health and retries as a plain connection.
+//! After an optional PROXY header, the server name selects the certificate. The host and the path of each request
+//! select the listener (`route.rs`); endpoints get HTTP/1.1, or HTTP/2 for gRPC. The threads start when clients need
+//! them, at most one per core. Each has its own tokio runtime and its own kept connections to endpoints. Each request
+//! chooses an endpoint with the same policies, health and retries as a plain connection.
 //!
 //! # Invariants
 //!
 //! - A request holds a lease; a kept connection does not. A drain therefore waits for requests and tunnels only.
 //! - Each request uses the current table, however old its connection is.
+//! - Each request is reported exactly once, when it ends (`exchange.rs`).
 //! - The balancer writes the framing, `Host` and `X-Forwarded-*` of each request itself. Bytes pass unparsed only after
 //!   an upgrade that both sides agreed to, and never for an upgrade to HTTP/2.
 //! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, it serves
@@ -40,14 +41,18 @@ mod body;
 mod certificates;
 mod client;
 mod dial;
+mod escaped;
 mod exchange;
 mod forward;
+mod grpc;
 mod handshake;
 mod headers;
 mod names;
 mod pool;
 mod refusal;
+mod sender;
 mod session;
+mod target;
 mod tunnel;
 mod wire;
 mod worker;
@@ -62,13 +67,14 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::certificates::check as check_certificate;
-use self::{certificates::Certificates, names::Names, worker::Worker};
+use self::{certificates::Certificates, refusal::Refusal, target::Target, worker::Worker};
 use crate::{
     network::Network,
     port::Port,
     room::Permit,
+    route::Routes,
     shared::Shared,
-    table::{Listener, Table},
+    table::{Listener, Redirected, Table},
 };
 
 /// The certificates and threads of all ports with a [`Front`].
@@ -84,33 +90,26 @@ pub(crate) struct Https {
     ended: CancellationToken,
 }
 
-/// Where the clients of one address arrive. It stays the same while the port changes between plain, TLS and redirect.
+/// Where the clients of one address arrive. It stays the same while the port changes its kind.
 #[derive(Debug)]
 pub(crate) struct Gate {
-    /// Counts the accepted clients. A listener without TLS uses it for its endpoints, too.
+    /// Counts the accepted clients. A listener on Layer 4 uses it for its endpoints, too.
     pub(crate) port: Arc<Port>,
     front: ArcSwapOption<Front>,
 }
 
 /// How a port treats its clients. Immutable; a new table replaces it.
-#[derive(Clone)]
 pub(crate) struct Front {
     https: Arc<Https>,
-    routes: Names<Route>,
-    /// The first listener. It counts the clients that fail before they have named a listener.
+    routes: Routes<Target>,
+    /// The first listener. It counts the clients whose handshake names no listener.
     first: Arc<Port>,
-    /// For clients that send no server name; only on a port with one listener.
+    /// For clients that send no server name; only if all listeners begin with this name.
     default_name: Option<String>,
     accept_proxy: Vec<Network>,
-    /// If set, clients speak plain HTTP and are redirected to this port.
-    redirect: Option<u16>,
-}
-
-/// The listener of a name.
-#[derive(Clone)]
-struct Route {
-    port: Arc<Port>,
-    raw: bool,
+    is_tls: bool,
+    /// The sorted names, if the port has no listener and only redirects.
+    redirected: Option<Vec<String>>,
 }
 
 impl Https {
@@ -186,38 +185,66 @@ impl Gate {
 }
 
 impl Front {
-    /// The front of the listeners of one address; `None` if they have no TLS.
-    pub(crate) fn new(https: &Arc<Https>, listeners: &[(Listener, Arc<Port>)]) -> Option<Self> {
-        let (first, first_port) = listeners.first()?;
-        let mut routes = Names::default();
+    /// The front of the listeners of one address; `None` if they are on Layer 4.
+    pub(crate) fn new(
+        https: &Arc<Https>,
+        listeners: &[(Listener, Arc<Port>)],
+        redirected: Option<&Redirected>,
+    ) -> Option<Self> {
+        let (first, first_port) = listeners.first().filter(|(one, _)| !one.is_layer_4())?;
+        let mut routes = Routes::default();
         for (listener, port) in listeners {
-            let tls = listener.tls.as_ref()?;
-            let (port, raw) = (Arc::clone(port), tls.raw);
-            routes.insert(&tls.names, &Route { port, raw });
+            let target = Target::new(listener, port);
+            routes.insert(listener.names(), listener.path(), &target);
         }
-        let default_name = first.names().first().filter(|_| listeners.len() == 1);
+        if let Some(redirected) = redirected {
+            add_redirects(&mut routes, redirected);
+        }
+        let default_name = first.names().first();
+        let mut names = listeners.iter().map(|(one, _)| one.names().first());
+        let is_clear = names.all(|name| name == default_name);
         Some(Self {
             https: Arc::clone(https),
             routes,
             first: Arc::clone(first_port),
-            default_name: default_name.cloned(),
+            default_name: default_name.filter(|_| is_clear).cloned(),
             accept_proxy: first.accept_proxy.clone(),
-            redirect: None,
+            is_tls: first.tls.is_some(),
+            redirected: None,
         })
     }
 
-    /// The front of a port that redirects to this one.
-    pub(crate) fn redirecting(&self) -> Self {
+    /// The front of a port that only redirects to this one.
+    pub(crate) fn redirecting(&self, redirected: Redirected) -> Self {
+        let mut routes = Routes::default();
+        add_redirects(&mut routes, &redirected);
         Self {
-            redirect: Some(self.first.listen().port),
-            ..self.clone()
+            https: Arc::clone(&self.https),
+            routes,
+            first: Arc::clone(&self.first),
+            default_name: None,
+            accept_proxy: self.accept_proxy.clone(),
+            is_tls: false,
+            redirected: Some(redirected.names),
         }
     }
 
-    /// The names that a redirect accepts, sorted; `None` if this is not a redirect.
+    /// The names that a redirect accepts, sorted; `None` if the port has listeners.
     pub(crate) fn redirected_names(&self) -> Option<Vec<String>> {
-        self.redirect
-            .map(|_| self.routes.sorted(|route| !route.raw))
+        self.redirected.clone()
+    }
+
+    /// The target of a request. `path` must be resolved.
+    fn target(&self, name: &str, path: &str) -> Result<&Target, Refusal> {
+        self.routes.find(name, path).ok_or_else(|| {
+            if self.redirected.is_some() {
+                Refusal::NoRedirect
+            } else if self.is_tls && self.routes.first_of(name).is_none() {
+                Refusal::Misdirected
+            } else {
+                Refusal::NoRoute
+            }
+        })
     }
 
     /// Takes over a client that an engine has accepted at `gate`.
@@ -232,6 +259,13 @@ impl Front {
 impl fmt::Debug for Front {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Front").finish_non_exhaustive()
+    }
+}
+
+fn add_redirects(routes: &mut Routes<Target>, Redirected { names, to }: &Redirected) {
+    // Without names, the route would be for all hosts.
+    if !names.is_empty() {
+        routes.insert(names, "", &Target::Redirect(*to));
     }
 }
 

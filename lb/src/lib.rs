@@ -20,7 +20,7 @@
 //! * `connection`: one forwarded connection as a pure state machine;
 //! * `engine`: the data path, threads that run these state machines on real sockets; another
 //!   engine can replace it without changes to the rest;
-//! * `https`: ports that end TLS, on separate threads;
+//! * `https`: ports that end TLS or have routes, on separate threads; `route`: which listener gets a request;
 //! * `udp`: ports for datagrams, on another thread;
 //! * `syscall`: the engine's system calls, in which tests can inject faults;
 //! * [`proxy`]: the PROXY protocol, which carries the client's address;
@@ -99,6 +99,7 @@ pub mod proxy;
 mod random;
 #[cfg(target_os = "linux")]
 mod room;
+mod route;
 #[cfg(target_os = "linux")]
 pub mod run;
 #[cfg(target_os = "linux")]

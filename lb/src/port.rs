@@ -8,6 +8,7 @@
 mod endpoint;
 mod finished;
 mod split;
+mod requests;
 mod state;
 mod times;
 mod wait;
@@ -26,6 +27,7 @@ use arc_swap::{ArcSwap, Guard};
 
 use self::{
     endpoint::Counters,
+    requests::Requests,
     state::{Choice, Tracked},
     wait::Gap,
 };
@@ -58,6 +60,7 @@ pub(crate) struct Port {
     refused: AtomicU64,
     shed: AtomicU64,
     waiting: AtomicUsize,
+    pub(crate) requests: Requests,
     /// Separate from the choice, because it is needed before an endpoint is
     /// chosen.
     edge: ArcSwap<Edge>,
@@ -90,6 +93,7 @@ impl Port {
             refused: AtomicU64::new(0),
             shed: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
+            requests: Requests::default(),
             edge: ArcSwap::default(),
             events,
             choice: Mutex::new(Choice {

@@ -1,5 +1,7 @@
 //! The balancer's reports: acknowledgements and status.
 
+mod route;
+
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 
@@ -9,6 +11,7 @@ use crate::{
     settings::InForce,
     table::{ListenAddress, SplitCounts},
 };
+pub use self::route::{RequestCounts, RouteStatus};
 
 /// The balancer has applied a table: every new connection uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +75,7 @@ pub struct Status {
     /// Bytes that one side has sent and the other has not taken yet.
     #[serde(default)]
     pub buffered: u64,
-    /// Number of connections missing in the access log, because it could not be written
+    /// Number of records missing in the access log, because it could not be written
     /// fast enough.
     #[serde(default)]
     pub access_log_dropped: u64,
@@ -114,12 +117,15 @@ pub struct ListenerStatus {
     pub listen: ListenAddress,
     /// Label from the table.
     pub service: String,
-    /// The server names of a listener with TLS, or the names that a redirect accepts.
+    /// The names of a listener with TLS or a route, or the names that a redirect accepts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     /// The port only redirects to HTTPS. It has no service and no endpoints.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redirect: bool,
+    /// Present if the listener forwards HTTP requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<RouteStatus>,
     /// Addresses that the port is bound on.
     pub bound: Vec<SocketAddr>,
     /// Why the port is not bound on the other addresses.

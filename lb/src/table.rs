@@ -4,6 +4,7 @@
 //! that a lost or repeated message can never leave a partial change.
 
 mod split;
+mod route;
 mod tls;
 
 use std::{
@@ -15,7 +16,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 pub use self::split::{GroupCounts, Split, SplitCounts};
-pub use self::tls::{Certificate, Redirect, Tls};
+#[cfg(target_os = "linux")]
+pub(crate) use self::route::Redirected;
+pub use self::{
+    route::Route,
+    tls::{Certificate, Redirect, Tls},
+};
 use crate::{network::Network, proxy};
 
 /// A complete description of the ports to forward.
@@ -60,7 +66,7 @@ pub struct Host {
     pub probe: SocketAddr,
 }
 
-/// Where a listener accepts connections. Only listeners with TLS can share one.
+/// Where a listener accepts connections. Only listeners with TLS or routes can share one.
 ///
 /// In messages and in the status, its fields are among those of the object that contains it.
 /// Fields with the usual value are left out.
@@ -123,10 +129,14 @@ pub struct Listener {
     /// Destinations of the connections. With an empty list, the port stays open
     /// and every connection waits or is reset.
     pub endpoints: Vec<Endpoint>,
-    /// Listeners with TLS can share `listen` if they have different names and the same
+    /// Listeners with TLS can share `listen` if they have different names or paths, and the same
     /// `accept_proxy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
+    /// Without TLS, a route makes the port serve plain HTTP. Such listeners can share `listen` in
+    /// the same way, but not with listeners that have TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<Route>,
 }
 
 /// How an endpoint is chosen for each connection.
@@ -219,15 +229,23 @@ pub enum TableError {
         /// The listener.
         listen: ListenAddress,
     },
-    /// A server name appears twice at one address.
+    /// A route has an unusable path, or contradicts the listener's TLS.
+    #[error("port {listen}: {reason}")]
+    InvalidRoute {
+        /// The listener.
+        listen: ListenAddress,
+        /// The flaw and its remedy.
+        reason: String,
+    },
+    /// A name appears twice at one address, with the same path.
     #[error("port {listen}: name {name} is listed twice")]
     DuplicateName {
         /// The address.
         listen: ListenAddress,
-        /// The server name.
+        /// The name, followed by the path.
         name: String,
     },
-    /// A redirect has port 0, or the address of a listener or of another redirect.
+    /// A redirect has port 0, or the address of another redirect or of a listener without plain HTTP.
     #[error("port {listen} cannot redirect: choose an unused port from 1 to 65535")]
     RedirectPort {
         /// The redirect.
@@ -346,6 +364,7 @@ impl Table {
                 });
             }
             listener.validate(&hosts)?;
+            listener.validate_route()?;
         }
         self.validate_sharing()
     }
@@ -438,6 +457,7 @@ mod tests {
             accept_proxy: Vec::new(),
             endpoints,
             tls: None,
+            route: None,
         }
     }
 

@@ -477,6 +477,7 @@ fn listeners(table: &Table) -> Vec<Listener> {
                 accept_proxy: Vec::new(),
                 endpoints: endpoints(service, &table.node, port),
                 tls: None,
+                route: None,
             })
         })
         .collect()

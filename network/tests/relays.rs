@@ -416,6 +416,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
             is_private: false,
         }],
         tls: None,
+        route: None,
     };
     let probe = direct;
     let table = lb::Table {

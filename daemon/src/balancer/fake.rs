@@ -155,6 +155,7 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
         accept_proxy: Vec::new(),
         endpoints: endpoints.split_whitespace().map(endpoint).collect(),
         tls: None,
+        route: None,
     };
     Table {
         version,

@@ -11,14 +11,16 @@ use std::{
         atomic::{AtomicU64, Ordering},
         mpsc::{Receiver, RecvTimeoutError},
     },
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use serde::Serialize;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{AccessLog, End, Format, Record, Trouble};
+use super::{
+    AccessLog, End, Format, Queued, Record, Trouble,
+    text::{timestamp, word},
+};
 use crate::table::ListenAddress;
 
 /// Interval at which the writer checks whether the file at the path is still the open one. A file
@@ -77,7 +79,7 @@ impl Writer {
     }
 
     /// Writes until all senders are gone.
-    pub(super) fn run(mut self, records: &Receiver<Record>) {
+    pub(super) fn run(mut self, records: &Receiver<Queued>) {
         self.reopen();
         loop {
             let record = match records.try_recv() {
@@ -97,8 +99,11 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, record: Record) {
-        let line = line(self.format, record);
+    fn write(&mut self, record: Queued) {
+        let line = match record {
+            Queued::Connection(record) => line(self.format, record),
+            Queued::Request(record) => record.line(self.format),
+        };
         let written = match &mut self.out {
             Out::Stdout(out) => out.write_all(line.as_bytes()),
             Out::File(out) => out.write_all(line.as_bytes()),
@@ -260,25 +265,10 @@ impl Fields {
     }
 }
 
-/// Writes a label as one word, with quotes where necessary.
-fn word(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]/".contains(&byte);
-    if !text.is_empty() && text != "-" && text.bytes().all(plain) {
-        text.to_owned()
-    } else {
-        format!("{text:?}")
-    }
-}
-
-/// In UTC, to the millisecond.
-fn timestamp(at: SystemTime) -> String {
-    let at = OffsetDateTime::from(at);
-    let whole = at.replace_millisecond(at.millisecond()).unwrap_or(at);
-    whole.format(&Rfc3339).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use rustix::io::Errno;
 
     use super::*;

@@ -16,8 +16,8 @@ use crate::{
     https::{Front, Gate, Https},
     port::{Endpoint, Port, find_removed},
     shared::Shared,
-    status::{ListenerStatus, PortError},
-    table::{ListenAddress, Listener, Protocol},
+    status::{ListenerStatus, PortError, RouteStatus},
+    table::{ListenAddress, Listener, Protocol, Redirected},
     udp::Udp,
 };
 
@@ -36,6 +36,8 @@ pub(super) struct Published {
     listen: ListenAddress,
     /// The port's entries in the current table; none for a redirect.
     listeners: Vec<(Listener, Arc<Port>)>,
+    /// What the port redirects in addition to these.
+    redirected: Option<Redirected>,
     gate: Arc<Gate>,
     shared: Arc<Shared>,
     udp: Arc<Udp>,
@@ -47,6 +49,7 @@ impl Published {
         Self {
             listen,
             listeners: Vec::new(),
+            redirected: None,
             gate: Arc::new(Gate::new(Port::new(listen, shared.events.clone()))),
             shared: Arc::clone(shared),
             udp: Arc::clone(udp),
@@ -59,16 +62,13 @@ impl Published {
     pub(super) fn update(
         &mut self,
         listed: &[&Listener],
+        redirected: Option<Redirected>,
         https: &Arc<Https>,
         removed: &mut Vec<Arc<Endpoint>>,
     ) {
         // Most tables change one port out of a thousand.
-        if self
-            .listeners
-            .iter()
-            .map(|(known, _)| known)
-            .eq(listed.iter().copied())
-        {
+        let known = self.listeners.iter().map(|(known, _)| known);
+        if known.eq(listed.iter().copied()) && self.redirected == redirected {
             return;
         }
         let mut before = std::mem::take(&mut self.listeners);
@@ -79,7 +79,7 @@ impl Published {
                 .position(|(known, _)| continues(known, listener));
             let port = match known {
                 Some(index) => before.remove(index).1,
-                None if listener.tls.is_none() => Arc::clone(&self.gate.port),
+                None if listener.is_layer_4() => Arc::clone(&self.gate.port),
                 None => Arc::new(Port::new(listen, shared.events.clone())),
             };
             let dropped = port.update(listener, |listed| {
@@ -91,7 +91,9 @@ impl Published {
             removed.extend(dropped.into_iter().filter(|one| one.active() > 0));
             self.listeners.push((listener.clone(), port));
         }
-        self.gate.set_front(Front::new(https, &self.listeners));
+        let front = Front::new(https, &self.listeners, redirected.as_ref());
+        self.gate.set_front(front);
+        self.redirected = redirected;
         clear(before, removed);
     }
 
@@ -161,7 +163,14 @@ impl Published {
         }
         let listeners = self.listeners.iter();
         listeners
-            .map(|(listener, port)| self.status_of(port, listener.names().to_vec()))
+            .map(|(listener, port)| ListenerStatus {
+                route: listener.is_http().then(|| RouteStatus {
+                    path: listener.path().to_owned(),
+                    tls: listener.tls.is_some(),
+                    requests: port.requests.read(),
+                }),
+                ..self.status_of(port, listener.names().to_vec())
+            })
             .collect()
     }
 
@@ -186,6 +195,7 @@ impl Published {
             endpoints: port.endpoints(),
             names,
             redirect: self.is_redirect(),
+            route: None,
         }
     }
 
@@ -241,14 +251,13 @@ impl Published {
 
 /// Whether a listener takes over the counters and the health of an earlier one.
 fn continues(earlier: &Listener, later: &Listener) -> bool {
-    let shares_name = || {
-        earlier
-            .names()
-            .iter()
-            .any(|name| later.names().contains(name))
-    };
-    (earlier.tls.is_none() && later.tls.is_none())
-        || (earlier.service == later.service && shares_name())
+    if earlier.is_layer_4() || later.is_layer_4() {
+        return earlier.is_layer_4() && later.is_layer_4();
+    }
+    let (before, now) = (earlier.names(), later.names());
+    earlier.service == later.service
+        && earlier.path() == later.path()
+        && (before == now || before.iter().any(|name| now.contains(name)))
 }
 
 /// Stops the choices of listeners that have left the table, because a connection may be between

@@ -40,6 +40,7 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
         accept_proxy: Vec::new(),
         endpoints: Vec::new(),
         tls: None,
+        route: None,
     };
     let other = ready.port() ^ 1;
     let table = Table {

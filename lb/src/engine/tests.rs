@@ -43,6 +43,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
             is_private: false,
         }],
         tls: None,
+        route: None,
     };
     port.update(&listener, |listed| {
         Arc::new(Endpoint::new(

@@ -100,6 +100,11 @@ fn proxy_headers() {
     check("proxy_header", proxy_header);
 }
 
+#[test]
+fn routes_of_requests() {
+    check("request_routes", request_routes);
+}
+
 /// Seeds that nobody understands would lead nowhere.
 #[test]
 fn seeds_are_understood() {

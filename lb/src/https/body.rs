@@ -13,7 +13,7 @@ use hyper::{
     body::{Body, Frame, Incoming, SizeHint},
 };
 
-use super::{client::Client, pool::Link, session::Turn};
+use super::{client::Client, exchange::Exchange, grpc, pool::Link, session::Turn};
 
 type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 
@@ -31,6 +31,8 @@ pub(super) struct Download {
     /// `None` only during the drop.
     held: Option<(Link, Turn)>,
     client: Arc<Client>,
+    /// The request ends with this body.
+    pub(super) exchange: Option<Exchange>,
 }
 
 impl Body for Upload {
@@ -42,6 +44,10 @@ impl Body for Upload {
             return Poll::Ready(None);
         };
         let frame = ready!(poll_held(body, client, cx));
+        // A client could forge headers in trailers.
+        if matches!(&frame, Some(Ok(frame)) if frame.is_trailers()) {
+            return Poll::Ready(None);
+        }
         // hyper reports a stream that was reset with the code NO_ERROR as complete.
         if frame.is_none() && *version == Version::HTTP_2 && !body.is_end_stream() {
             return Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())));
@@ -61,7 +67,14 @@ impl Download {
             is_complete: false,
             client: Arc::clone(&turn.session.client),
             held: Some((link, turn)),
+            exchange: None,
         }
+    }
+
+    /// Ends the response with its head. gRPC clients refuse a status in a head that more frames
+    /// follow.
+    pub(super) fn end_with_head(&mut self) {
+        self.is_complete = true;
     }
 }
 
@@ -75,11 +88,14 @@ impl Body for Download {
         this.is_complete = frame
             .as_ref()
             .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
+        if let (Some(exchange), Some(frame)) = (&mut this.exchange, &frame) {
+            account(exchange, frame);
+        }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.is_complete || self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -89,7 +105,7 @@ impl Body for Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        let is_complete = self.is_complete || self.body.is_end_stream();
+        let is_complete = self.is_end_stream();
         let Some((mut link, turn)) = self.held.take().filter(|_| is_complete) else {
             return;
         };
@@ -104,6 +120,17 @@ impl Drop for Download {
             }
             drop(turn);
         });
+    }
+}
+
+fn account(exchange: &mut Exchange, frame: &io::Result<Frame<Bytes>>) {
+    let Ok(frame) = frame else {
+        return exchange.note_failure();
+    };
+    if let Some(bytes) = frame.data_ref() {
+        exchange.log(|record| record.body_bytes += bytes.len() as u64);
+    } else if frame.trailers_ref().is_some_and(grpc::has_failed) {
+        exchange.note_failure();
     }
 }
 

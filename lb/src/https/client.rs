@@ -75,7 +75,7 @@ pub(super) fn spawn(
     let client = Arc::new(Client {
         worker: Arc::clone(worker),
         gate,
-        is_tls: front.redirect.is_none(),
+        is_tls: front.is_tls,
         shed: Notify::new(),
         held: AtomicUsize::new(0),
         entry: entry.map(Mutex::new),
@@ -121,15 +121,18 @@ impl Client {
     }
 
     async fn serve(self: &Arc<Self>, front: Arc<Front>, wire: Wire) -> End {
-        let mut port = Arc::clone(if self.is_tls {
+        let has_listeners = front.redirected.is_none();
+        let mut port = Arc::clone(if has_listeners {
             &front.first
         } else {
             &self.gate.port
         });
         // Boxed, so that an idle connection does not keep the memory of its handshake.
         let admitted = Box::pin(self.admit(front, &wire, &mut port)).await;
-        if self.is_tls {
+        if has_listeners {
             port.count_accepted();
+        }
+        if self.is_tls {
             self.log(|entry| entry.note_port(Arc::clone(&port)));
         }
         let admitted = match admitted {
@@ -194,11 +197,14 @@ impl Client {
         }
         let ticket = source.map_or(Ok(None), |source| shared.sources.admit(source));
         let ticket = ticket.map_err(|TooMany| io::Error::other("too many connections"))?;
-        let (stream, protocol) = if front.redirect.is_some() {
-            (Box::new(wire.clone()) as Stream, Protocol::Http1)
-        } else {
+        let (stream, protocol) = if front.is_tls {
             let handshake = handshake::accept(wire.clone(), &front, port);
             timeout(shared.timeouts.handshake, handshake).await??
+        } else if front.redirected.is_some() {
+            (Box::new(wire.clone()) as Stream, Protocol::Http1)
+        } else {
+            let protocol = handshake::plain(wire.clone(), shared.timeouts.handshake).await;
+            (Box::new(wire.clone()) as Stream, protocol)
         };
         Ok(Admitted {
             stream,
@@ -237,7 +243,7 @@ async fn proxy_header(mut wire: Wire) -> io::Result<Option<Addresses>> {
             Parsed::Incomplete => {}
             Parsed::Malformed(reason) => return Err(io::Error::other(reason)),
             Parsed::Header { len, addresses } => {
-                wire.put_back(Bytes::copy_from_slice(&bytes[len..]));
+                wire.put_back(&bytes[len..]);
                 return Ok(addresses);
             }
         }

@@ -1,31 +1,89 @@
-//! The accounts of one request.
+//! The accounts of one request: the counters of its route and its endpoint, and the access log.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use hyper::StatusCode;
+use hyper::{Request, StatusCode};
 
-use crate::port::{Endpoint, Finished};
+use super::session::Session;
+use crate::{
+    access::{Log, RequestRecord},
+    port::{Endpoint, Finished, Port},
+};
 
-/// One request that has a route. Dropping it reports the request, however it has ended.
-#[derive(Default)]
+/// The status of a request whose client has left before the response, as in nginx.
+const ABANDONED: u16 = 499;
+
+/// Dropping this reports the request, however it has ended.
 pub(super) struct Exchange {
+    begun: Instant,
+    route: Option<Arc<Port>>,
     sent: Option<(Arc<Endpoint>, Instant)>,
-    answer: Option<(StatusCode, Duration)>,
+    /// The endpoint's status and latency.
+    answer: Option<(u16, Duration)>,
+    /// The status and latency that the client sees.
+    reply: Option<(u16, Duration)>,
     has_failed: bool,
+    logged: Option<(Arc<Log>, Box<RequestRecord>)>,
 }
 
 impl Exchange {
+    pub(super) fn begin<B>(session: &Session, request: &Request<B>) -> Self {
+        let client = &session.client;
+        let logged = client.worker.shared.access.load_full().map(|log| {
+            let record = RequestRecord::new(
+                client.gate.port.listen(),
+                session.addresses.source,
+                request.method().as_str(),
+                request.uri().path(),
+            );
+            (log, Box::new(record))
+        });
+        Self {
+            begun: Instant::now(),
+            route: None,
+            sent: None,
+            answer: None,
+            reply: None,
+            has_failed: false,
+            logged,
+        }
+    }
+
+    /// Changes the record for the access log, if there is one.
+    pub(super) fn log(&mut self, note: impl FnOnce(&mut RequestRecord)) {
+        if let Some((_, record)) = &mut self.logged {
+            note(record);
+        }
+    }
+
+    pub(super) fn note_route(&mut self, port: &Arc<Port>) {
+        self.route = Some(Arc::clone(port));
+        self.log(|record| record.service.clone_from(&port.edge().service));
+    }
+
+    /// If a request is repeated, only its last endpoint counts.
     pub(super) fn note_sent(&mut self, endpoint: &Arc<Endpoint>) {
         self.sent = Some((Arc::clone(endpoint), Instant::now()));
     }
 
-    pub(super) fn note_answer(&mut self, status: StatusCode) {
-        self.answer = self.sent.as_ref().map(|(_, at)| (status, at.elapsed()));
+    /// Takes back [`Exchange::note_sent`]: the endpoint had closed the kept connection.
+    pub(super) fn note_unsent(&mut self) {
+        self.sent = None;
     }
 
+    pub(super) fn note_answer(&mut self, status: StatusCode) {
+        let latency = self.sent.as_ref().map(|(_, at)| at.elapsed());
+        self.answer = latency.map(|latency| (status.as_u16(), latency));
+    }
+
+    pub(super) fn note_reply(&mut self, status: StatusCode) {
+        self.reply = Some((status.as_u16(), self.begun.elapsed()));
+    }
+
+    /// See [`Finished::has_failed`].
     pub(super) fn note_failure(&mut self) {
         self.has_failed = true;
     }
@@ -35,10 +93,26 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         if let Some((endpoint, at)) = &self.sent {
             endpoint.note_request(Finished {
-                status: self.answer.map(|(status, _)| status.as_u16()),
+                status: self.answer.map(|(status, _)| status),
                 latency: self.answer.map_or_else(|| at.elapsed(), |(_, took)| took),
                 has_failed: self.has_failed,
             });
+        }
+        let (status, latency) = self
+            .reply
+            .unwrap_or_else(|| (ABANDONED, self.begun.elapsed()));
+        if let Some(port) = &self.route {
+            let counted = if self.has_failed { 500 } else { status };
+            port.requests.count(counted, latency);
+        }
+        if let Some((log, mut record)) = self.logged.take() {
+            let endpoint = self.sent.as_ref().map(|(endpoint, _)| endpoint);
+            record.endpoint = endpoint.map(|endpoint| endpoint.id.clone());
+            record.address = endpoint.map(|endpoint| endpoint.address);
+            record.status = status;
+            record.latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
+            record.failed = self.has_failed;
+            log.put_request(*record);
         }
     }
 }

@@ -1,9 +1,10 @@
 //! The TLS handshake. The client's first message decides the listener, the certificate and the
-//! protocol.
+//! protocol. Without TLS, the client's first bytes decide the protocol.
 
 use std::{
     io,
     sync::{Arc, LazyLock},
+    time::Duration,
 };
 
 use rustls::{
@@ -11,11 +12,15 @@ use rustls::{
     crypto::ring::{Ticketer, default_provider},
     server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCertUsingSni},
 };
-use tokio::io::AsyncWriteExt;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::timeout,
+};
 use tokio_rustls::LazyConfigAcceptor;
 
 use super::{
     Front,
+    target::Target,
     wire::{Stream, Wire},
 };
 use crate::port::Port;
@@ -30,6 +35,10 @@ const HTTP: [&[u8]; 3] = [HTTP2, b"http/1.1", b"http/1.0"];
 /// A record with the fatal alert `unrecognized_name` (RFC 6066). rustls would send
 /// `access_denied`, which misleads users.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
+/// The start of the first bytes of HTTP/2 (RFC 9113, section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0";
+/// Enough for most heads, so that hyper needs no further system call.
+const FIRST_READ: usize = 4096;
 
 /// Without resumption, because an authority must see the certificate of its challenge.
 static BASIC: LazyLock<ServerConfig> = LazyLock::new(|| {
@@ -80,6 +89,25 @@ pub(super) async fn accept(
     Ok((Box::new(stream), protocol))
 }
 
+/// The protocol of a client without TLS. Its bytes stay in the wire. Only clients with HTTP/1.1
+/// connect ahead and stay silent; their session then has the limits for idle connections.
+pub(super) async fn plain(mut wire: Wire, limit: Duration) -> Protocol {
+    let mut first: Vec<u8> = Vec::with_capacity(FIRST_READ);
+    while first.len() < PREFACE.len() && PREFACE.starts_with(&first) {
+        let read = timeout(limit, wire.read_buf(&mut first)).await;
+        if !matches!(read, Ok(Ok(1..))) {
+            break;
+        }
+    }
+    let is_http2 = first.starts_with(PREFACE);
+    wire.put_back(&first);
+    if is_http2 {
+        Protocol::Http2
+    } else {
+        Protocol::Http1
+    }
+}
+
 fn choose(
     hello: &ClientHello<'_>,
     front: &Front,
@@ -90,13 +118,13 @@ fn choose(
     if offered.contains(&HTTP2) {
         offered.retain(|one| *one != GRPC_EXPERIMENT);
     }
-    let route = front.routes.find(name);
-    if let Some(route) = route {
-        port.clone_from(&route.port);
+    let target = front.routes.first_of(name);
+    if let Some(named) = target.and_then(Target::port) {
+        port.clone_from(named);
     }
     let (protocol, accepted): (_, &[&[u8]]) = if offered.contains(&ACME) {
         (Protocol::Challenge, &[ACME])
-    } else if route?.raw {
+    } else if matches!(target?, Target::Raw(_)) {
         // The endpoint's protocol is unknown, so the balancer cannot choose among several. But a
         // client with only one, such as gRPC, needs it confirmed.
         (

@@ -11,10 +11,23 @@ use hyper::{
 
 use super::refusal::Refusal;
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const OTHER_CODING: &str = "a transfer coding other than chunked";
+
+/// What an endpoint learns about the way of a request.
+pub(super) struct Origin<'a> {
+    pub(super) host: &'a Authority,
+    /// The client's address.
+    pub(super) client: &'a HeaderValue,
+    pub(super) is_tls: bool,
+    /// The client is a proxy that knows the earlier part of the way.
+    pub(super) is_trusted: bool,
+    /// What was removed from the path.
+    pub(super) prefix: Option<&'a HeaderValue>,
+}
 
 /// Returns the host that a request is for, and leaves only path and query in its URI.
 pub(super) fn take_host(head: &mut request::Parts) -> Result<Authority, Refusal> {
@@ -39,8 +52,7 @@ pub(super) fn take_host(head: &mut request::Parts) -> Result<Authority, Refusal>
 /// Prepares a request for an endpoint. `length` is that of the body, if it is known.
 pub(super) fn to_endpoint(
     head: &mut request::Parts,
-    host: &Authority,
-    client: &HeaderValue,
+    origin: &Origin<'_>,
     length: Option<u64>,
 ) -> Result<(), Refusal> {
     let headers = &mut head.headers;
@@ -48,6 +60,7 @@ pub(super) fn to_endpoint(
         return Err(Refusal::Unsupported(OTHER_CODING));
     }
     let upgrade = wanted_upgrade(headers).filter(|_| head.version == Version::HTTP_11);
+    let (clients, protocol) = forwarded(headers, origin);
     remove_hop_by_hop(headers, is_withheld);
     set_upgrade(headers, upgrade);
     // The framing describes the body as it was parsed. The endpoint thus cannot find another end
@@ -61,11 +74,14 @@ pub(super) fn to_endpoint(
         }
     }
     join_cookies(headers);
-    let host = HeaderValue::from_str(host.as_str()).map_err(|_| Refusal::Host)?;
+    let host = HeaderValue::from_str(origin.host.as_str()).map_err(|_| Refusal::Host)?;
     headers.insert(HOST, host.clone());
     headers.insert(FORWARDED_HOST, host);
-    headers.insert(FORWARDED_FOR, client.clone());
-    headers.insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
+    headers.insert(FORWARDED_FOR, clients);
+    headers.insert(FORWARDED_PROTO, protocol);
+    if let Some(prefix) = origin.prefix {
+        headers.insert(FORWARDED_PREFIX, prefix.clone());
+    }
     head.version = Version::HTTP_11;
     Ok(())
 }
@@ -86,6 +102,24 @@ pub(super) fn to_client(head: &mut response::Parts) -> Result<(), Refusal> {
     // An endpoint with HTTP/1.0 must not end the client's connection.
     head.version = Version::HTTP_11;
     Ok(())
+}
+
+/// The values of `X-Forwarded-For` and `X-Forwarded-Proto`. Other headers of this kind are not
+/// trusted, because load balancers pass them on as their clients sent them.
+fn forwarded(headers: &HeaderMap, origin: &Origin<'_>) -> (HeaderValue, HeaderValue) {
+    let own = HeaderValue::from_static(if origin.is_tls { "https" } else { "http" });
+    if !origin.is_trusted {
+        return (origin.client.clone(), own);
+    }
+    let earlier = headers.get_all(FORWARDED_FOR).into_iter();
+    let lines = earlier.chain([origin.client]).map(HeaderValue::as_bytes);
+    let lines: Vec<&[u8]> = lines.filter(|line| !line.is_empty()).collect();
+    let clients = HeaderValue::try_from(lines.join(&b", "[..]));
+    let protocol = headers.get_all(FORWARDED_PROTO).into_iter().next_back();
+    (
+        clients.expect("valid values and separators make a valid value"),
+        protocol.cloned().unwrap_or(own),
+    )
 }
 
 /// Whether the authority has nothing else, such as a user. Applications build links from it.

@@ -27,14 +27,6 @@ impl<T: Clone> Names<T> {
             self.0.get(&format!("*.{parent}"))
         })
     }
-
-    /// The names whose values are wanted.
-    pub(super) fn sorted(&self, wanted: impl Fn(&T) -> bool) -> Vec<String> {
-        let found = self.0.iter().filter(|(_, value)| wanted(value));
-        let mut names: Vec<_> = found.map(|(name, _)| name.clone()).collect();
-        names.sort();
-        names
-    }
 }
 
 impl<T> Default for Names<T> {

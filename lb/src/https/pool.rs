@@ -1,33 +1,27 @@
-//! HTTP/1.1 connections to endpoints, and the idle ones that wait for another request.
+//! Connections to endpoints, and the idle ones that wait for another request.
 
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex},
 };
 
-use hyper::client::conn::http1::{Builder, SendRequest};
-use hyper_util::rt::TokioIo;
+use hyper::Version;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{
-    body::Upload,
-    lock,
-    session::BUFFER_LEN,
-    wire::{Wire, until_lost},
-    worker::Worker,
-};
+use super::{lock, sender::Sender, wire::Wire, worker::Worker};
 use crate::{port::Endpoint, room::Permit, select::EndpointKey, shared::Shared};
 
-/// An endpoint and a PROXY header. A connection that began with a header serves only that client.
-pub(super) type Key = (EndpointKey, Vec<u8>);
+/// An endpoint, a version of HTTP and a PROXY header. A connection that began with a header serves
+/// only that client.
+pub(super) type Key = (EndpointKey, Version, Vec<u8>);
 
 /// One connection to an endpoint. Dropping it resets the connection.
 pub(super) struct Link {
-    pub(super) sender: SendRequest<Upload>,
+    pub(super) sender: Sender,
     pub(super) wire: Wire,
     endpoint: Arc<Endpoint>,
     key: Key,
@@ -56,26 +50,13 @@ impl Link {
         key: Key,
         worker: Arc<Worker>,
     ) -> hyper::Result<Self> {
-        let (sender, connection) = Builder::new()
-            .title_case_headers(true)
-            .max_buf_size(BUFFER_LEN)
-            .handshake(TokioIo::new(wire.clone()))
-            .await?;
-        let watched = wire.clone();
-        let task = tokio::spawn(async move {
-            let wires = [&watched];
-            tokio::select! {
-                // hyper also reports errors to the request or to the body of the response.
-                _ = connection.with_upgrades() => {}
-                () = until_lost(&wires, &worker) => {}
-            }
-        });
+        let (sender, task) = Sender::start(key.1, &wire, worker).await?;
         Ok(Self {
             sender,
             wire,
             endpoint,
             key,
-            _task: AbortOnDropHandle::new(task),
+            _task: task,
         })
     }
 }

@@ -17,6 +17,8 @@ pub(super) enum Refusal {
     Unsupported(&'static str),
     #[error("no service is published with HTTPS under this host name")]
     NoRedirect,
+    #[error("no service is published on this port for this host name and path")]
+    NoRoute,
     #[error("no service is published on this port under this host name")]
     Misdirected,
     #[error("the service has no ready endpoint: check that its tasks are running and healthy")]
@@ -24,7 +26,7 @@ pub(super) enum Refusal {
     #[error("cannot connect to the service ({0}): check that it listens on the target port")]
     Unreachable(ConnectError),
     #[error(
-        "the service sent no valid response ({0}): check its log, and that it speaks plain HTTP/1.1 on the target port"
+        "the service sent no valid response ({0}): check its log, and that it speaks plain HTTP/1.1 on the target port, or HTTP/2 for gRPC"
     )]
     Response(String),
 }
@@ -34,7 +36,7 @@ impl Refusal {
         let status = match self {
             Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
             Self::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
-            Self::NoRedirect => StatusCode::NOT_FOUND,
+            Self::NoRedirect | Self::NoRoute => StatusCode::NOT_FOUND,
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Self::NoEndpoint => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unreachable(_) | Self::Response(_) => StatusCode::BAD_GATEWAY,

@@ -22,6 +22,7 @@ use tokio::{
 
 use super::{
     client::Client,
+    escaped::Escaped,
     forward,
     handshake::Protocol,
     lock,
@@ -108,10 +109,11 @@ pub(super) async fn serve(
             .await
     } else {
         let connection = http1::Builder::new()
+            .preserve_header_case(true)
             .title_case_headers(true)
             .max_buf_size(BUFFER_LEN)
             .header_read_timeout(None)
-            .serve_connection(TokioIo::new(stream), service)
+            .serve_connection(TokioIo::new(Escaped::new(stream)), service)
             .with_upgrades();
         session
             .drive(

@@ -73,9 +73,10 @@ impl Wire {
         Presence::of(&lock(&self.0).socket)
     }
 
-    /// Makes the next read return these bytes.
-    pub(super) fn put_back(&self, bytes: Bytes) {
-        lock(&self.0).put_back = bytes;
+    /// Makes the next read begin with these bytes.
+    pub(super) fn put_back(&self, bytes: &[u8]) {
+        let mut state = lock(&self.0);
+        state.put_back = [bytes, &state.put_back[..]].concat().into();
     }
 
     /// Counts the following bytes for this endpoint and client.

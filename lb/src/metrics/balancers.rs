@@ -14,7 +14,7 @@ use prometheus_client::{
 
 use super::{Labels, Page, signed};
 use crate::status::{
-    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, Status, Traffic,
+    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, RequestCounts, Status, Traffic,
 };
 use crate::table::Protocol;
 
@@ -81,10 +81,11 @@ impl Page {
         );
         self.counter(
             "lb_access_log_dropped",
-            "Connections missing in the access log",
+            "Records missing in the access log",
             current.access_log_dropped,
         );
         self.ports(&current.listeners);
+        self.routes(&current.listeners);
         self.endpoints(&current.listeners);
     }
 
@@ -134,12 +135,34 @@ impl Page {
         self.gauges("lb_endpoints", "Endpoints by condition", counts);
         let times = listeners
             .iter()
-            .map(|l| (port_labels(l), l.connect_times.clone()))
+            .map(|l| (port_labels(l), &l.connect_times))
+            .map(|(labels, times)| (labels, times.counts.clone(), times.sum_us))
             .collect();
         self.registry.register(
             "lb_connect_seconds",
             "Time to connect to an endpoint",
-            Histograms(times),
+            Histograms(&ConnectTimes::BOUNDS_US, times),
+        );
+    }
+
+    fn routes(&mut self, listeners: &[ListenerStatus]) {
+        let (mut counts, mut times) = (Vec::new(), Vec::new());
+        for listener in listeners {
+            let Some(route) = &listener.route else {
+                continue;
+            };
+            let (labels, requests) = (port_labels(listener), &route.requests);
+            for (class, count) in (1..).zip(requests.by_class) {
+                let class = ("class".to_owned(), format!("{class}xx"));
+                counts.push(([labels.clone(), vec![class]].concat(), count));
+            }
+            times.push((labels, requests.times.clone(), requests.sum_us));
+        }
+        self.counters("lb_requests", "HTTP requests by status class", counts);
+        self.registry.register(
+            "lb_request_seconds",
+            "Time from an HTTP request to the head of its response",
+            Histograms(&RequestCounts::BOUNDS_US, times),
         );
     }
 
@@ -231,9 +254,12 @@ fn port_labels(listener: &ListenerStatus) -> Labels {
     if listen.protocol == Protocol::Udp {
         labels.push(("protocol".to_owned(), "udp".to_owned()));
     }
-    // A service can have several listeners on one port, but they have no name in common.
+    // A service can have several listeners on one port, but no name and path in common.
     let name = listener.names.first().filter(|_| !listener.redirect);
     labels.extend(name.map(|name| ("name".to_owned(), name.clone())));
+    let path = listener.route.as_ref().map(|route| &route.path);
+    let path = path.filter(|path| !path.is_empty());
+    labels.extend(path.map(|path| ("path".to_owned(), path.clone())));
     // Not `address`, which is the endpoint's.
     labels.extend(
         listen
@@ -255,21 +281,22 @@ fn endpoint_labels(listener: &ListenerStatus, endpoint: &EndpointStatus) -> Labe
     labels
 }
 
-/// Histograms that were counted elsewhere.
+/// Histograms that were counted elsewhere: their bounds, and the counts and the sum of each, in
+/// microseconds.
 #[derive(Debug)]
-struct Histograms(Vec<(Labels, ConnectTimes)>);
+struct Histograms(&'static [u64], Vec<(Labels, Vec<u64>, u64)>);
 
 impl EncodeMetric for Histograms {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        for (labels, times) in &self.0 {
-            let bounds = ConnectTimes::BOUNDS_US.iter().map(|us| seconds(*us));
+        for (labels, counts, sum_us) in &self.1 {
+            let bounds = self.0.iter().map(|us| seconds(*us));
             let bounds = bounds.chain([f64::INFINITY]);
-            let buckets: Vec<(f64, u64)> = bounds.zip(times.counts.iter().copied()).collect();
+            let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
             encoder
                 .encode_family(labels)?
                 .encode_histogram::<NoLabelSet>(
-                    seconds(times.sum_us),
-                    times.counts.iter().sum(),
+                    seconds(*sum_us),
+                    counts.iter().sum(),
                     &buckets,
                     None,
                 )?;
@@ -346,6 +373,7 @@ mod tests {
                 endpoints: (0..endpoints).map(endpoint).collect(),
                 names: Vec::new(),
                 redirect: false,
+                route: None,
             }],
             removed: Vec::new(),
             extension: None,

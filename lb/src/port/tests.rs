@@ -73,6 +73,7 @@ fn listener(endpoints: Vec<table::Endpoint>) -> Listener {
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,
+        route: None,
     }
 }
 

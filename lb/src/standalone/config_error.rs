@@ -9,7 +9,7 @@ use toml::{
 };
 
 /// Allowed values for each key.
-const ALLOWED: [(&str, &str); 37] = [
+const ALLOWED: [(&str, &str); 41] = [
     (
         "accept_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -34,6 +34,10 @@ const ALLOWED: [(&str, &str); 37] = [
     ("format", "\"line\" or \"json\""),
     ("half_closed_ms", MILLISECONDS),
     ("half_closed_timeout_ms", MILLISECONDS_FROM_1),
+    (
+        "hosts",
+        "host names, as in [\"example.com\", \"*.example.com\"]",
+    ),
     ("id", TEXT),
     ("idle_ms", MILLISECONDS),
     ("idle_timeout_ms", MILLISECONDS_FROM_1),
@@ -63,12 +67,21 @@ const ALLOWED: [(&str, &str); 37] = [
     ("proxy_header_ms", MILLISECONDS),
     ("proxy_protocol", "\"v1\" or \"v2\""),
     ("raw", YES_OR_NO),
+    (
+        "route",
+        "a table, as in { hosts = [\"example.com\"], path = \"/api\" }",
+    ),
     ("service", TEXT),
+    ("strip_path", YES_OR_NO),
     ("threads", ONE_OR_MORE),
     ("timeouts", "a table that begins with [timeouts]"),
     (
         "tls",
         "a table, as in { names = [\"example.com\"], certificate = \"/etc/site.pem\" }",
+    ),
+    (
+        "trust_proxy",
+        "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
     ),
     ("weight", UP_TO_32_BITS),
 ];

@@ -21,8 +21,8 @@ use crate::{
     settings::{Settings, SilenceLimits},
     sources::SourceLimits,
     table::{
-        Certificate, Endpoint, EndpointState, ListenAddress, Listener, Policy, Table, TableError,
-        Tls,
+        Certificate, Endpoint, EndpointState, ListenAddress, Listener, Policy, Route, Table,
+        TableError, Tls,
     },
 };
 
@@ -94,6 +94,7 @@ struct RawListener {
     #[serde(default)]
     accept_proxy: Vec<Network>,
     tls: Option<RawTls>,
+    route: Option<RawRoute>,
     #[serde(default)]
     endpoints: Vec<Spanned<RawEndpoint>>,
 }
@@ -105,6 +106,15 @@ struct RawTls {
     certificate: Spanned<PathBuf>,
     #[serde(default)]
     raw: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct RawRoute {
+    hosts: Vec<String>,
+    path: String,
+    strip_path: bool,
+    trust_proxy: Vec<Network>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -275,6 +285,12 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
             names: tls.names(),
             raw: tls.raw,
         }),
+        route: raw.route.as_ref().map(|route| Route {
+            hosts: route.hosts.iter().map(|one| one.to_lowercase()).collect(),
+            path: route.path.trim_end_matches('/').to_owned(),
+            strip_path: route.strip_path,
+            trust_proxy: route.trust_proxy.clone(),
+        }),
     }
 }
 
@@ -367,6 +383,7 @@ fn place_of(error: &TableError, listeners: &[Spanned<RawListener>]) -> usize {
         TableError::DuplicateListener { listen, .. }
         | TableError::DifferentProxies { listen, .. }
         | TableError::NoName { listen }
+        | TableError::InvalidRoute { listen, .. }
         | TableError::DuplicateName { listen, .. } => (*listen, None),
         TableError::WeightZero { listen, id }
         | TableError::AddressWithoutPort { listen, id, .. }

@@ -34,6 +34,8 @@ pub struct Certificate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redirect {
     /// If this port cannot be bound, the status shows the reason, but there is no port error.
+    /// Listeners with plain HTTP can have the port too. The redirect of a name then counts as its
+    /// route for all paths, unless a listener has that route.
     pub listen: ListenAddress,
     /// A port with TLS. Requests for its names are redirected, and its `accept_proxy` applies.
     pub to: ListenAddress,
@@ -49,18 +51,22 @@ impl fmt::Debug for Certificate {
 }
 
 impl Listener {
-    /// The server names; none without TLS.
+    /// The server names, or the host names of a route without TLS.
     #[must_use]
     pub fn names(&self) -> &[String] {
-        self.tls.as_ref().map_or(&[], |tls| &tls.names)
+        match (&self.tls, &self.route) {
+            (Some(tls), _) => &tls.names,
+            (None, Some(route)) => &route.hosts,
+            (None, None) => &[],
+        }
     }
 }
 
 impl Table {
     /// Checks that each connection belongs to exactly one listener or redirect.
     pub(super) fn validate_sharing(&self) -> Result<(), TableError> {
-        let mut ports = HashMap::new();
-        let mut names = HashSet::new();
+        let mut ports: HashMap<ListenAddress, &Listener> = HashMap::new();
+        let mut paths: HashMap<_, Vec<&Listener>> = HashMap::new();
         for listener in &self.listeners {
             let listen = listener.listen;
             if let Some(earlier) = ports.insert(listen, listener) {
@@ -69,16 +75,23 @@ impl Table {
             if listener.tls.is_some() && listener.names().is_empty() {
                 return Err(TableError::NoName { listen });
             }
-            for name in listener.names() {
-                if !names.insert((listen, name)) {
-                    let name = name.clone();
+            let names = listener.names().iter().map(String::as_str);
+            let nameless = (listener.is_http() && listener.names().is_empty()).then_some("*");
+            for name in names.chain(nameless) {
+                let known = paths.entry((listen, name)).or_default();
+                if known.iter().any(|earlier| overlaps(earlier, listener)) {
+                    let name = format!("{name}{}", listener.path());
                     return Err(TableError::DuplicateName { listen, name });
                 }
+                known.push(listener);
             }
         }
         let mut redirects = HashSet::new();
         for &Redirect { listen, to } in &self.redirects {
-            if listen.port == 0 || ports.contains_key(&listen) || !redirects.insert(listen) {
+            let is_taken = ports
+                .get(&listen)
+                .is_some_and(|one| one.tls.is_some() || one.is_layer_4());
+            if listen.port == 0 || is_taken || !redirects.insert(listen) {
                 return Err(TableError::RedirectPort { listen });
             }
             if ports.get(&to).is_none_or(|target| target.tls.is_none()) {
@@ -89,10 +102,15 @@ impl Table {
     }
 }
 
+/// Whether two listeners of one name cannot be told apart. A raw listener has all paths.
+fn overlaps(one: &Listener, other: &Listener) -> bool {
+    one.path() == other.path() || !one.is_http() || !other.is_http()
+}
+
 fn check_sharing(earlier: &Listener, later: &Listener) -> Result<(), TableError> {
     let listen = later.listen;
     let (first, second) = (earlier.service.clone(), later.service.clone());
-    if earlier.tls.is_none() || later.tls.is_none() {
+    if earlier.is_layer_4() || later.is_layer_4() || earlier.tls.is_some() != later.tls.is_some() {
         return Err(TableError::DuplicateListener {
             listen,
             first,

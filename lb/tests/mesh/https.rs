@@ -4,6 +4,7 @@ mod endpoints;
 mod handshakes;
 mod limits;
 mod requests;
+mod routes;
 
 use std::{io, net::SocketAddr, sync::Arc};
 

@@ -194,6 +194,7 @@ pub(crate) fn listener(port: u16, endpoints: Vec<Endpoint>) -> Listener {
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,
+        route: None,
     }
 }
 

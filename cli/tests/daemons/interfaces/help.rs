@@ -23,11 +23,12 @@ const HIDDEN_FLAGS: [(&str, &str); 9] = [
 ];
 
 /// The tables of a balancer's file.
-const TABLES: [&str; 5] = [
+const TABLES: [&str; 6] = [
     "[timeouts]",
     "[access_log]",
     "[[listeners]]",
     "[[listeners]] [listeners.tls]",
+    "[[listeners]] [listeners.route]",
     "[[listeners]] [[listeners.endpoints]]",
 ];
 

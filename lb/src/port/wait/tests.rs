@@ -49,6 +49,7 @@ impl Subject {
             accept_proxy: Vec::new(),
             endpoints: ready.iter().map(endpoint).collect(),
             tls: None,
+            route: None,
         };
         self.port.update(&listener, |listed| {
             let (key, events) = (self.shared.next_key(), self.shared.events.clone());

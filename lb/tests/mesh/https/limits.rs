@@ -113,8 +113,15 @@ async fn connections_are_limited_counted_and_logged() {
     assert_eq!(status.traffic.bytes_to_endpoint, received.len() as u64);
     assert_eq!(status.traffic.bytes_to_client, OK.len() as u64);
     let log = || std::fs::read_to_string(file.path()).unwrap();
-    until("two records", async || log().matches('\n').count() == 2).await;
-    for part in ["end=refused", "end=closed", "service=ng", "endpoint=a"] {
+    until("three records", async || log().matches('\n').count() == 3).await;
+    let request = "method=GET host=a.test path=/ status=200 endpoint=a ";
+    for part in [
+        "end=refused",
+        "end=closed",
+        "service=ng",
+        request,
+        "body_bytes=2 ",
+    ] {
         assert_has(&log(), part);
     }
 }

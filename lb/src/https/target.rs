@@ -1,0 +1,79 @@
+//! Where a name and a path lead.
+
+use std::{net::IpAddr, sync::Arc};
+
+use hyper::{Uri, header::HeaderValue, http::uri::PathAndQuery};
+
+use super::refusal::Refusal;
+use crate::{
+    port::Port,
+    route::strip,
+    table::{self, Listener},
+};
+
+#[derive(Clone)]
+pub(super) enum Target {
+    Http(Arc<Route>),
+    Raw(Arc<Port>),
+    /// To this port, with HTTPS.
+    Redirect(u16),
+}
+
+/// A listener that gets HTTP requests.
+pub(super) struct Route {
+    pub(super) port: Arc<Port>,
+    /// The prefix, if endpoints get paths without it.
+    pub(super) stripped: Option<HeaderValue>,
+    settings: table::Route,
+}
+
+impl Target {
+    pub(super) fn new(listener: &Listener, port: &Arc<Port>) -> Self {
+        let port = Arc::clone(port);
+        if !listener.is_http() {
+            return Self::Raw(port);
+        }
+        let settings = listener.route.clone().unwrap_or_default();
+        let strips = settings.strip_path && !settings.path.is_empty();
+        let prefix = HeaderValue::from_str(&settings.path).ok();
+        Self::Http(Arc::new(Route {
+            port,
+            stripped: prefix.filter(|_| strips),
+            settings,
+        }))
+    }
+
+    pub(super) fn port(&self) -> Option<&Arc<Port>> {
+        match self {
+            Self::Http(route) => Some(&route.port),
+            Self::Raw(port) => Some(port),
+            Self::Redirect(_) => None,
+        }
+    }
+}
+
+impl Route {
+    pub(super) fn trusts(&self, client: IpAddr) -> bool {
+        let mut networks = self.settings.trust_proxy.iter();
+        networks.any(|network| network.contains(client))
+    }
+
+    /// The path and query for the endpoint; `None` if they stay. A route without a prefix has every
+    /// path, so it keeps dot segments: they can be part of a name, as in S3.
+    pub(super) fn rewrite(&self, uri: &Uri, resolved: &str) -> Result<Option<Uri>, Refusal> {
+        let prefix = &self.settings.path;
+        let path = match self.stripped {
+            Some(_) => strip(resolved, prefix),
+            None => resolved,
+        };
+        if prefix.is_empty() || path == uri.path() {
+            return Ok(None);
+        }
+        let text = match uri.query() {
+            Some(query) => format!("{path}?{query}"),
+            None => path.to_owned(),
+        };
+        let rewritten = PathAndQuery::try_from(text).map_err(|_| Refusal::Path)?;
+        Ok(Some(rewritten.into()))
+    }
+}
