@@ -165,6 +165,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Certificate(command) => one_thread()?.block_on(async {
             commands::certificate::run(command, &target.connect().await?).await
         })?,
+        Command::Route(command) => one_thread()?
+            .block_on(async { commands::route::run(command, &target.connect().await?).await })?,
         Command::Stack(command) => {
             return one_thread()?.block_on(commands::stack::run(command, &target));
         }

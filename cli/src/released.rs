@@ -275,7 +275,7 @@ fn balancer() -> Status {
     let listener = json!({
         "port": 443, "protocol": "udp", "listen_address": "127.0.0.1", "names": ["shop.test"], "service": "web",
         "bound": ["127.0.0.1:443"], "accepted": 0, "unserved": 0, "traffic": traffic, "connect_times": times,
-        "endpoints": [endpoint],
+        "endpoints": [endpoint], "route": {"requests": {"times": vec![1; 15]}},
     });
     let status = json!({
         "table_version": 1, "program_file": {"device": 1, "inode": 1}, "pid": 1, "started_at_ms": 1,

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use swarmlet_core::model::{EngineNetwork, PortMode, PortSpec, PortTls, Protocol, ServiceSpec};
+use swarmlet_core::model::{
+    Cidr, EngineNetwork, PortMode, PortRoute, PortSpec, PortTls, Protocol, ServiceSpec,
+};
 
 use crate::definitions::Kind;
 use crate::item::Item;
@@ -15,7 +17,7 @@ use crate::values::proxy_protocol;
 /// The maximum number of ports in a range: each one is an entry of the specification.
 const MAX_RANGE: u16 = 1000;
 
-pub(crate) const KEYS: [&str; 10] = [
+pub(crate) const KEYS: [&str; 14] = [
     "target",
     "published",
     "protocol",
@@ -24,6 +26,10 @@ pub(crate) const KEYS: [&str; 10] = [
     "name",
     "app_protocol",
     "x-tls",
+    "x-host",
+    "x-path",
+    "x-strip-path",
+    "x-trust-proxy",
     "x-proxy-protocol",
     "x-accept-proxy",
 ];
@@ -43,7 +49,16 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
         }
         for port in found {
             // A later file may give the same port again, for example with another mode.
-            let key = (port.address, port.target, port.published, port.protocol);
+            let options = &port.options;
+            let route = options.route.as_ref();
+            let route = route.map(|_| (options.names().to_vec(), options.prefix().to_owned()));
+            let key = (
+                port.address,
+                port.target,
+                port.published,
+                port.protocol,
+                route,
+            );
             let index = *indexes.entry(key).or_insert(ports.len());
             match ports.get_mut(index) {
                 Some(known) => *known = port,
@@ -70,13 +85,18 @@ pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
         for port in service.spec.ports.iter().filter(|port| port.published != 0) {
             let others = published.entry(port.published).or_default();
             let mut rivals = others.iter().filter(|(name, _)| *name != item.name);
-            let Some((other, _)) = rivals.find(|(_, other)| port.excludes(other)) else {
+            let Some((other, theirs)) = rivals.find(|(_, other)| port.excludes(other)) else {
                 others.push((item.name, port));
                 continue;
             };
             let field = item.entry("ports");
+            let remedy = if port.options.route.is_some() || theirs.options.route.is_some() {
+                "choose another port, or give both services different names or paths, and the same cert or none"
+            } else {
+                "choose another port"
+            };
             field.as_ref().unwrap_or(item).error(format!(
-                "port {} is already published by service {other}: choose another port",
+                "port {} is already published by service {other}: {remedy}",
                 port.published
             ));
             // One error is enough for a range.
@@ -132,6 +152,9 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             "mode" => template.mode = field.parsed(mode)?,
             "host_ip" => template.address = field.parsed(address)?,
             "x-tls" => template.options.tls = Some(tls(&field, project)?),
+            "x-host" | "x-path" | "x-strip-path" | "x-trust-proxy" => {
+                route(&field, &mut template.options.route);
+            }
             "x-proxy-protocol" => template.proxy_protocol = field.parsed(proxy_protocol),
             "x-accept-proxy" => {
                 let networks = field.one_or_more().into_iter();
@@ -152,6 +175,36 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
         ..template.clone()
     });
     ports.map_err(|error| item.error(error)).ok()
+}
+
+/// Reads one key of a route. Keys without an effect do not make a port read HTTP.
+fn route(field: &Item<'_>, route: &mut Option<PortRoute>) {
+    match field.name {
+        "x-host" => {
+            // Without a name, the route would get the requests for all hosts.
+            let hosts = field.one_or_more();
+            if hosts.is_empty() {
+                field.error("expected a host name, or a list of them");
+            }
+            let names = hosts.iter().map(|host| host.text().unwrap_or_default());
+            route.get_or_insert_default().hosts = names.map(str::to_owned).collect();
+        }
+        "x-path" => match field.text().unwrap_or_default() {
+            "" => field.error("expected a path such as /api, or / for all paths"),
+            path => path.clone_into(&mut route.get_or_insert_default().path),
+        },
+        "x-strip-path" => {
+            if field.flag() == Some(true) {
+                route.get_or_insert_default().strip_path = true;
+            }
+        }
+        _ => {
+            let networks = field.one_or_more().into_iter();
+            for network in networks.filter_map(|one| one.parsed(str::parse::<Cidr>)) {
+                route.get_or_insert_default().trust_proxy.push(network);
+            }
+        }
+    }
 }
 
 /// Reads `x-tls`: a name, a list of names, or a mapping. Docker ignores the key, so the file stays valid there.

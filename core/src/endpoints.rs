@@ -4,7 +4,7 @@
 //! index of the state that it was derived from.
 //!
 //! The table has one listener for each `ListenAddress`: a protocol, a port, and one address or all. Listeners with TLS
-//! can share a `ListenAddress`: the server name tells them apart. Containers reach services on all ports. The relay of
+//! or routes can share a `ListenAddress`: names and paths tell them apart. Containers reach services on all ports. The relay of
 //! the container network therefore has listeners with `ListenAddress::ALL_PORTS`, which published ports never have.
 //!
 //! 1. Every node receives the table over its session and translates it: its own containers have their container
@@ -55,7 +55,7 @@ pub struct Table {
     pub splits: Vec<Split>,
 }
 
-/// Where clients connect. Only listeners with TLS can share one.
+/// Where clients connect. Only listeners with TLS or routes can share one.
 //
 // `port` is the first field, so that listeners are sorted by port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

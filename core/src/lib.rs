@@ -103,6 +103,7 @@ pub mod private_ports;
 pub mod random;
 pub mod rebalance;
 pub mod recovery;
+pub mod redirects;
 pub mod rejoin;
 pub mod release;
 mod removal;

@@ -97,6 +97,14 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
     },
+    Feature {
+        name: "a route by host name or path",
+        schema: 2,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => spec.ports.iter().any(|port| port.options.route.is_some()),
+            _ => false,
+        },
+    },
     ORIGINS,
     // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.
     Feature {

@@ -61,6 +61,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("certificate ls", ""),
     ("certificate renew", "shop.example.com"),
     ("certificate authority", "letsencrypt-staging"),
+    ("route ls", ""),
     ("service create", "--name web --replicas 3 -p 80:80 nginx"),
     ("service ls", "--filter name=web"),
     ("service ps", "--no-trunc web"),

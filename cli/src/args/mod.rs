@@ -26,6 +26,7 @@ mod printed;
 #[cfg(target_os = "linux")]
 mod reference;
 mod remote;
+mod route;
 mod service;
 mod settings;
 mod stack;
@@ -67,6 +68,7 @@ pub(crate) use node::{
 pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
+pub(crate) use route::RouteCommand;
 pub(crate) use service::{
     CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs,
     ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
@@ -211,6 +213,9 @@ pub(crate) enum Command {
     /// Manage the certificates of ports that are published with tls=NAME
     #[command(subcommand)]
     Certificate(CertificateCommand),
+    /// Show which host names and paths lead to which services
+    #[command(subcommand)]
+    Route(RouteCommand),
     /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),

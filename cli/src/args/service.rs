@@ -62,7 +62,9 @@ pub(crate) struct CreateArgs {
     /// Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for
     /// both forms, as in 443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with
     /// certificates from Let's Encrypt, whose terms you accept by this), cert=SECRET (your own
-    /// certificate instead), raw (TLS without HTTP), proxy-protocol=v1|v2 (send the address of the
+    /// certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain HTTP for these names),
+    /// path=/PREFIX (only requests below this path), strip-path (remove the prefix), trust-proxy=NETWORK,
+    /// repeatable (keep X-Forwarded-For and -Proto from this network), proxy-protocol=v1|v2 (send the address of the
     /// client to the task) and accept-proxy=NETWORK, repeatable (require a PROXY header from
     /// clients in this network)
     #[arg(short, long, value_name = "PORT", value_parser = port)]

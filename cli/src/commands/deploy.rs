@@ -160,6 +160,11 @@ impl<'a> Changes<'a> {
         for warning in hidden::warnings(stack, running, |name| files.brings_config(name)) {
             eprintln!("warning: {warning}");
         }
+        let running: Vec<_> = existing.values().map(|service| &service.spec).collect();
+        let wanted: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
+        if let Some(warning) = swarmlet_core::redirects::of_stack(&running, &wanted) {
+            eprintln!("warning: {warning}");
+        }
         if !args.prune {
             for old in pruned.drain(..) {
                 let name = old.spec.name;

@@ -31,6 +31,7 @@ mod promote;
 mod rebalance;
 mod registry_auth;
 pub(crate) mod role;
+pub(crate) mod route;
 pub(crate) mod service;
 pub(crate) mod stack;
 mod tasks;

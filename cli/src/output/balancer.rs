@@ -137,12 +137,20 @@ fn settings(status: &Status) -> String {
 }
 
 fn listener_rows(listener: &ListenerStatus, now: Timestamp) -> Vec<Vec<String>> {
+    let route = listener.route.as_ref();
     let mut state = match &listener.error {
         Some(reason) => format!("not bound: {reason}"),
         None if listener.redirect => "redirects to HTTPS".to_owned(),
+        None if route.is_some_and(|route| !route.tls) => match listener.names.as_slice() {
+            [] => "HTTP for all hosts".to_owned(),
+            names => format!("HTTP for {}", names.join(", ")),
+        },
         None if listener.names.is_empty() => "listening".to_owned(),
         None => format!("TLS for {}", listener.names.join(", ")),
     };
+    if let Some(route) = route.filter(|route| !route.path.is_empty() && listener.error.is_none()) {
+        state.push_str(&format!(" below {}", route.path));
+    }
     for (count, what) in [
         (listener.waiting, "waiting"),
         (listener.unserved, "unserved"),
@@ -348,6 +356,7 @@ mod tests {
             endpoints,
             names: Vec::new(),
             redirect: false,
+            route: None,
         };
         let removed = |port: u16| RemovedEndpoint {
             listen: port.into(),

@@ -56,10 +56,11 @@ pub(crate) fn urls(ports: &[PortSpec], name: &str) -> String {
             .tls
             .as_ref()
             .filter(|tls| tls.names.iter().any(|own| own == name))?;
+        let path = port.options.prefix();
         Some(match port.published {
             number if tls.raw => format!("{name}:{number} with TLS"),
-            PortTls::HTTPS_PORT => format!("https://{name}"),
-            number => format!("https://{name}:{number}"),
+            PortTls::HTTPS_PORT => format!("https://{name}{path}"),
+            number => format!("https://{name}:{number}{path}"),
         })
     });
     urls.collect::<Vec<_>>().join(", ")

@@ -176,7 +176,8 @@ fn published(port: &PortSpec) -> String {
         .tls
         .as_ref()
         .map(|tls| format!(" tls={}", tls.names.join(",")));
-    let names = names.unwrap_or_default();
+    let route = port.options.route_text().replacen(',', " ", 1);
+    let names = names.unwrap_or_default() + &route;
     format!(
         "{at}:{}->{}/{}{names}",
         port.published, port.target, port.protocol
@@ -367,6 +368,14 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             let secret = tls.secret.as_ref().map(|name| format!("secret {name}"));
             line("  Certificate:", secret.as_deref().unwrap_or("by ACME"));
             line("  Forwards:", if tls.raw { "raw bytes" } else { "HTTP" });
+        }
+        if let Some(route) = &port.options.route {
+            if route.strip_path {
+                line("  Strips path:", route.prefix());
+            }
+            for network in &route.trust_proxy {
+                line("  Trusts proxy:", &network.to_string());
+            }
         }
         if let Some(version) = port.proxy_protocol {
             line("  PROXY protocol:", &version.to_string());

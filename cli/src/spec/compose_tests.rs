@@ -161,6 +161,12 @@ fn other_keys_with_x_do_what_their_flags_do() {
         "ports: [{published: 80, target: 8080, x-proxy-protocol: v2, x-accept-proxy: [10.0.0.0/8, 'fd00::/8']}]",
         "--publish-add=80:8080,proxy-protocol=v2,accept-proxy=fd00::/8,accept-proxy=10.0.0.0/8",
     );
+    same(
+        "user: web",
+        "ports: [{published: 80, target: 81, x-host: [b.test, A.test], x-path: /a/, x-strip-path: true}, \
+         {published: 80, target: 81, x-path: /b, x-trust-proxy: 10.0.0.0/8}]",
+        "--publish-add=80:81,host=a.test,b.test,path=/a,strip-path --publish-add=80:81,path=/b,trust-proxy=10.0.0.0/8",
+    );
 }
 
 /// Deploys the keys `first`, runs `service update` with each of `updates`, and deploys the keys `second`.

@@ -1,4 +1,4 @@
-//! The endpoints of the balancer: rates, errors and connect times of the last seconds, the worst first.
+//! The routes and endpoints of the balancer: rates, errors and connect times of the last seconds, the worst first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swarmlet_core::model::{Task, Timestamp};
 use swarmlet_lb::status::{
-    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, Status, Traffic,
+    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, RequestCounts, Status, Traffic,
 };
 use swarmlet_lb::table::Protocol;
 
@@ -66,7 +66,7 @@ impl Samples {
         }
     }
 
-    /// All endpoints, and ports that have problems.
+    /// All endpoints, routes that have requests, and ports that have problems.
     pub(super) fn lines(&self, tasks: &[Task]) -> Vec<EndpointLine> {
         let (Some((then, first)), Some((now, last))) = (self.0.front(), self.0.back()) else {
             return Vec::new();
@@ -78,9 +78,11 @@ impl Samples {
         for listener in &last.listeners {
             let mut earlier = first.listeners.iter();
             let before = earlier.find(|before| {
-                (before.listen, &before.names) == (listener.listen, &listener.names)
+                (before.listen, &before.names, path(before))
+                    == (listener.listen, &listener.names, path(listener))
             });
             lines.extend(port(before, listener));
+            lines.extend(route(before, listener, elapsed_ms));
             for endpoint in &listener.endpoints {
                 let mut earlier = before.iter().flat_map(|before| &before.endpoints);
                 let before = earlier.find(|before| before.id == endpoint.id);
@@ -131,6 +133,41 @@ fn port(before: Option<&ListenerStatus>, now: &ListenerStatus) -> Option<Endpoin
     })
 }
 
+fn path(listener: &ListenerStatus) -> &str {
+    listener.route.as_ref().map_or("", |route| &route.path)
+}
+
+/// The recent requests of a route. Those with 5xx count as failed.
+fn route(
+    before: Option<&ListenerStatus>,
+    now: &ListenerStatus,
+    elapsed_ms: u64,
+) -> Option<EndpointLine> {
+    let none = RequestCounts::default();
+    let before = before.and_then(|before| before.route.as_ref());
+    let before = before.map_or(&none, |route| &route.requests);
+    let recent = now.route.as_ref()?.requests.since(before);
+    let time = |percent| recent.percentile_us(percent).map(short_time);
+    let mut state = format!("p50 {} p99 {}", time(50)?, time(99)?);
+    for (class, count) in (1..).zip(recent.by_class).filter(|(_, count)| *count > 0) {
+        state.push_str(&format!(", {count} {class}xx"));
+    }
+    let failed = recent.by_class[4];
+    let host = now.names.first().map_or("*", String::as_str);
+    Some(EndpointLine {
+        port: now.listen.to_string(),
+        name: format!("{host}{}/", path(now)),
+        state,
+        level: if failed > 0 { Level::Bad } else { Level::Good },
+        active: now.traffic.active,
+        rate: (10_000 * recent.total())
+            .checked_div(elapsed_ms)
+            .unwrap_or_default(),
+        failed,
+        connect_us: None,
+    })
+}
+
 fn line(before: Option<&EndpointStatus>, now: &EndpointStatus, elapsed_ms: u64) -> EndpointLine {
     let since = |count: fn(&Traffic) -> u64| {
         let before = before.map_or(0, |before| count(&before.traffic));
@@ -167,5 +204,31 @@ fn recent(before: Option<&ConnectTimes>, now: &ConnectTimes) -> ConnectTimes {
             .map(|(position, count)| count.saturating_sub(before(position).unwrap_or_default()))
             .collect(),
         sum_us: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_route_has_a_line_while_it_gets_requests() {
+        let listener = |good: u64, bad: u64| -> ListenerStatus {
+            let requests = json!({"by_class": [0, good, 0, 0, bad], "times": [good, 0, bad]});
+            let status = json!({
+                "port": 80, "service": "api", "names": ["a.test"], "bound": [], "accepted": 0, "unserved": 0,
+                "traffic": Traffic::default(), "endpoints": [], "route": {"path": "/api", "requests": requests},
+            });
+            serde_json::from_value(status).unwrap()
+        };
+        let (before, now) = (listener(100, 1), listener(195, 6));
+        let cells = route(Some(&before), &now, 10_000).unwrap().cells();
+        assert_eq!(
+            cells.join("|"),
+            "80|a.test/api/|0|10.0/s|5|-|p50 1ms p99 5ms, 95 2xx, 5 5xx"
+        );
+        assert_eq!(route(Some(&now), &now, 10_000), None);
     }
 }

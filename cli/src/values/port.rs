@@ -1,10 +1,11 @@
 //! Published ports: `80:80`, `8080:80/tcp`, `published=8080,target=80,mode=host,protocol=tcp`;
 //! both forms accept the additional options `,proxy-protocol=v2`,
-//! `,accept-proxy=10.0.0.0/8` and `,tls=NAME[,NAME…][,cert=SECRET][,raw]`.
+//! `,accept-proxy=10.0.0.0/8`, `,tls=NAME[,NAME…][,cert=SECRET][,raw]`, and for routes
+//! `,host=NAME[,NAME…]`, `,path=/api[,strip-path]` and `,trust-proxy=10.0.0.0/8`.
 
 use std::net::IpAddr;
 
-use swarmlet_core::model::{PortMode, PortSpec, Protocol};
+use swarmlet_core::model::{PortMode, PortRoute, PortSpec, Protocol};
 
 use super::proxy_protocol;
 
@@ -24,8 +25,8 @@ pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
     for (key, value) in fields(options)? {
         if !balancer_option(&mut port, &key, value)? {
             return Err(format!(
-                "invalid field key: {key}: only tls, cert, raw, proxy-protocol and accept-proxy can follow \
-                 {first}; the long form is published=…,target=…,{key}={value}"
+                "invalid field key: {key}: only tls, cert, raw, host, path, strip-path, trust-proxy, \
+                 proxy-protocol and accept-proxy can follow {first}; the long form is published=…,target=…,{key}={value}"
             ));
         }
     }
@@ -114,7 +115,7 @@ fn long(text: &str) -> Result<PortSpec, String> {
             _ => {
                 return Err(format!(
                     "invalid field key: {key}: expected target, published, protocol, mode, \
-                     host_ip, tls, cert, raw, proxy-protocol or accept-proxy"
+                     host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol or accept-proxy"
                 ));
             }
         }
@@ -125,14 +126,16 @@ fn long(text: &str) -> Result<PortSpec, String> {
     Ok(port)
 }
 
-/// Splits options into keys and values. After `tls=NAME`, a field without a key is another name.
+/// Splits options into keys and values. After `tls=NAME` or `host=NAME`, a field without a key is another name.
 fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
     let mut fields: Vec<(String, &str)> = Vec::new();
     for field in text.split(',') {
         let (key, value) = match field.split_once('=') {
             Some(pair) => pair,
             None if field == "raw" => ("raw", "true"),
+            None if field == "strip-path" => ("strip-path", "true"),
             None if fields.last().is_some_and(|(key, _)| key == "tls") => ("tls", field),
+            None if fields.last().is_some_and(|(key, _)| key == "host") => ("host", field),
             None => return Err(format!("invalid field: {field}: expected KEY=VALUE")),
         };
         fields.push((key.trim().to_lowercase(), value));
@@ -163,6 +166,41 @@ fn balancer_option(port: &mut PortSpec, key: &str, value: &str) -> Result<bool, 
             let invalid =
                 |_| format!("invalid raw value ({value}): must be either 'true' or 'false'");
             port.options.tls.get_or_insert_default().raw = value.parse().map_err(invalid)?;
+        }
+        _ => return route_option(&mut port.options.route, key, value),
+    }
+    Ok(true)
+}
+
+/// Sets an option of the port's route. Returns `false` if the key is not one.
+fn route_option(route: &mut Option<PortRoute>, key: &str, value: &str) -> Result<bool, String> {
+    match (key, value) {
+        ("host", _) => {
+            let hosts = &mut route.get_or_insert_default().hosts;
+            hosts.push(value.trim().to_owned());
+        }
+        ("path", "") => return Err("empty path: expected one such as /api, or /".to_owned()),
+        ("path", _) => {
+            let path = &mut route.get_or_insert_default().path;
+            if !path.is_empty() {
+                return Err(format!(
+                    "two paths, {path} and {value}: publish the port once for each path"
+                ));
+            }
+            value.clone_into(path);
+        }
+        ("strip-path", "true") => route.get_or_insert_default().strip_path = true,
+        ("strip-path", "false") => {}
+        ("strip-path", _) => {
+            return Err(format!(
+                "invalid strip-path value ({value}): must be either 'true' or 'false'"
+            ));
+        }
+        ("trust-proxy", _) => {
+            let network = value
+                .parse()
+                .map_err(|error| format!("invalid trust-proxy value: {error}"))?;
+            route.get_or_insert_default().trust_proxy.push(network);
         }
         _ => return Ok(false),
     }
@@ -355,13 +393,18 @@ mod tests {
             ),
             (
                 "80:80,mode=host",
-                "invalid field key: mode: only tls, cert, raw, proxy-protocol and accept-proxy can follow 80:80; the long form is published=…,target=…,mode=host",
+                "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol and accept-proxy can follow 80:80; the long form is published=…,target=…,mode=host",
             ),
+            (
+                "80:80,path=/a,path=/b",
+                "two paths, /a and /b: publish the port once for each path",
+            ),
+            ("80:80,path=", "empty path: expected one such as /api, or /"),
             ("80:80,", "invalid field: : expected KEY=VALUE"),
             (
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
-                 host_ip, tls, cert, raw, proxy-protocol or accept-proxy",
+                 host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol or accept-proxy",
             ),
             ("target=80,foo", "invalid field: foo: expected KEY=VALUE"),
         ] {

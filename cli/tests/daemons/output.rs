@@ -90,6 +90,7 @@ fn text_from_outside_stays_text() {
         "config inspect page",
         "volume ls",
         "certificate ls",
+        "route ls",
         "stack ls",
         "lb status",
         "events",

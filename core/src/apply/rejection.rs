@@ -214,6 +214,19 @@ pub enum Rejection {
         /// The other service's name.
         service: String,
     },
+    /// Another service has the same name and path on the same port.
+    #[error(
+        "route {route} on port {port} is already published by service {service}: choose another name or path, or \
+         remove it there"
+    )]
+    RouteInUse {
+        /// The port.
+        port: u16,
+        /// The name and the path.
+        route: String,
+        /// The other service's name.
+        service: String,
+    },
     /// Another service takes the certificate of a server name from another source.
     #[error(
         "service {service} publishes {name} with another certificate: give both the same cert=SECRET, or none"
@@ -417,6 +430,7 @@ impl Rejection {
             | Self::LastManager
             | Self::PortInUse { .. }
             | Self::ServerNameInUse { .. }
+            | Self::RouteInUse { .. }
             | Self::OtherCertificate { .. }
             | Self::CertificateInUse { .. }
             | Self::NoFreePort

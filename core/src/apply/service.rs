@@ -155,6 +155,11 @@ fn taken(conflict: Conflict<'_>, port: u16, owner: &Service) -> Rejection {
             name: name.to_owned(),
             service,
         },
+        Conflict::Route(name, path) => Rejection::RouteInUse {
+            port,
+            route: format!("{name}{path}/"),
+            service,
+        },
         Conflict::Certificate(name) => Rejection::OtherCertificate {
             name: name.to_owned(),
             service,

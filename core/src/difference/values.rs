@@ -113,8 +113,10 @@ pub(super) fn port(port: &PortSpec) -> String {
         0 => String::new(),
         number => format!("{number}:"),
     };
+    let (route, routed) = (port.options.route.as_ref(), port.options.route_text());
+    let strips = route.is_some_and(|it| it.strip_path);
     with_options(
-        format!("{published}{}/{}", port.target, port.protocol),
+        format!("{published}{}/{}{routed}", port.target, port.protocol),
         [
             (port.mode == PortMode::Host).then(|| "mode=host".to_owned()),
             named("address", port.address),
@@ -123,6 +125,8 @@ pub(super) fn port(port: &PortSpec) -> String {
             named("tls", tls.and_then(|tls| joined(&tls.names))),
             named("tls-secret", tls.and_then(|tls| tls.secret.as_ref())),
             tls.filter(|tls| tls.raw).map(|_| "raw".to_owned()),
+            strips.then(|| "strip-path".to_owned()),
+            named("trust-proxy", route.and_then(|it| joined(&it.trust_proxy))),
         ],
     )
 }

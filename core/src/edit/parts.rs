@@ -56,6 +56,8 @@ const OTHERS: &[Listing] = &[
     ("publish", "ports[].x-tls", |s, _| ports(s, ",tls", |port| port.options.tls.as_ref().map(|tls| (&tls.names, tls.raw, &tls.secret)))),
     ("publish", "ports[].x-proxy-protocol", |s, _| ports(s, ",proxy-protocol", |port| port.proxy_protocol)),
     ("publish", "ports[].x-accept-proxy", |s, _| ports(s, ",accept-proxy", |port| Some(&port.options.accept_proxy).filter(|list| !list.is_empty()))),
+    ("publish", "ports[].x-strip-path", |s, _| ports(s, ",strip-path", |port| port.options.route.as_ref().map(|it| it.strip_path).filter(|strips| *strips))),
+    ("publish", "ports[].x-trust-proxy", |s, _| ports(s, ",trust-proxy", |port| port.options.route.as_ref().map(|it| &it.trust_proxy).filter(|list| !list.is_empty()))),
     ("network", "networks", |s, _| named(s.task.networks.iter().map(|one| (&one.network, &one.aliases)))),
     ("mount", "volumes", |_, c| named(c.mounts.iter().map(|one| (&one.target, one)))),
     ("secret", "secrets", |_, c| files(&c.secrets)),
@@ -161,7 +163,8 @@ fn ports<'a, T: Debug>(
             number if number == 0 || PortSpec::AUTOMATIC.contains(&number) => String::new(),
             number => format!("{number}:"),
         };
-        let name = format!("{published}{}/{}{option}", port.target, port.protocol);
+        let (target, route) = (port.target, port.options.route_text());
+        let name = format!("{published}{target}/{}{route}{option}", port.protocol);
         Some((name, value(port)?))
     }))
 }

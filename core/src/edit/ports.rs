@@ -17,7 +17,7 @@ pub(super) fn edit(ports: &mut Vec<PortSpec>, removed: &[PortSpec], added: &[Por
             same_number
                 && same_mode
                 && (known.target, known.protocol) == (port.target, port.protocol)
-                && !has_other_names(known, port)
+                && !is_other_route(known, port)
         });
         match known {
             Some(known) => {
@@ -64,63 +64,90 @@ fn remove_port(ports: &mut Vec<PortSpec>, wanted: &PortSpec) -> Result {
         let port = shown(wanted);
         return Err(EditError::NotPublished { port, known });
     }
-    match &wanted.options.tls {
-        Some(tls) => remove_names(ports, &found, tls),
-        None => {
-            ports.retain(|port| !found.contains(port));
-            Ok(())
-        }
+    let route = wanted.options.route.as_ref();
+    if route.is_some_and(|route| !route.path.is_empty()) {
+        found = with_path(&found, wanted)?;
     }
+    if !wanted.options.names().is_empty() {
+        return remove_names(ports, &found, wanted);
+    }
+    // A path without a name is also a route, which the routes of names must outlive.
+    if route.is_some() && found.iter().any(|port| port.options.names().is_empty()) {
+        found.retain(|port| port.options.names().is_empty());
+    }
+    ports.retain(|port| !found.contains(port));
+    Ok(())
 }
 
-/// Removes server names from the ports in `found`. A port ends with its last name.
-fn remove_names(ports: &mut Vec<PortSpec>, found: &[PortSpec], removed: &PortTls) -> Result {
-    let known: Vec<_> = found
-        .iter()
-        .flat_map(|port| &port.options.tls)
-        .flat_map(names)
-        .collect();
-    let removed = names(removed);
+/// The ports in `found` that have the path of `wanted`.
+fn with_path(found: &[PortSpec], wanted: &PortSpec) -> Result<Vec<PortSpec>> {
+    let mut kept = found.to_vec();
+    kept.retain(|port| {
+        port.options.can_share() && port.options.prefix() == wanted.options.prefix()
+    });
+    if kept.is_empty() {
+        let known: Vec<String> = found.iter().map(shown).collect();
+        let (port, known) = (shown(wanted), known.join(", "));
+        return Err(EditError::NotPublished { port, known });
+    }
+    Ok(kept)
+}
+
+/// Removes the names of `wanted` from the ports in `found`. A port ends with its last name.
+fn remove_names(ports: &mut Vec<PortSpec>, found: &[PortSpec], wanted: &PortSpec) -> Result {
+    let known: Vec<String> = found.iter().flat_map(names).collect();
+    let removed = names(wanted);
     if let Some(name) = removed.iter().find(|name| !known.contains(name)) {
-        let port = shown(&found[0]);
+        let port = numbers(&found[0]);
+        let key = |port: &PortSpec| port.options.tls.as_ref().map_or("host", |_| "tls");
         return Err(EditError::NotPublished {
             known: match known.as_slice() {
-                [] => format!("{port} without TLS"),
-                known => format!("{port},tls={}", known.join(",")),
+                [] if wanted.options.tls.is_some() => format!("{port} without TLS"),
+                [] => format!("{port} without host names"),
+                known => format!("{port},{}={}", key(&found[0]), known.join(",")),
             },
-            port: format!("{port},tls={name}"),
+            port: format!("{port},{}={name}", key(wanted)),
         });
     }
-    ports.retain_mut(|port| match (found.contains(port), &mut port.options.tls) {
-        (true, Some(tls)) => {
-            tls.names.retain(|name| !removed.contains(name));
-            !tls.names.is_empty()
+    ports.retain_mut(|port| {
+        if !found.contains(port) || port.options.names().is_empty() {
+            return true;
         }
-        _ => true,
+        let own = match (&mut port.options.tls, &mut port.options.route) {
+            (Some(tls), _) => &mut tls.names,
+            (None, Some(route)) => &mut route.hosts,
+            (None, None) => return true,
+        };
+        own.retain(|name| !removed.contains(name));
+        !own.is_empty()
     });
     Ok(())
 }
 
-/// Whether both ports have TLS, but no common name. Adding a name must not take the existing ones offline.
-fn has_other_names(known: &PortSpec, added: &PortSpec) -> bool {
-    let both = known
-        .options
-        .tls
-        .as_ref()
-        .map(names)
-        .zip(added.options.tls.as_ref().map(names));
-    both.is_some_and(|(known, added)| !added.iter().any(|name| known.contains(name)))
+/// Whether both ports have TLS or routes, but another path or no common name. Adding a route must not take the existing
+/// ones offline.
+fn is_other_route(known: &PortSpec, added: &PortSpec) -> bool {
+    let (old, new) = (&known.options, &added.options);
+    // Ports with and without TLS cannot share a number, so one replaces the other.
+    if !old.can_share() || !new.can_share() || old.tls.is_some() != new.tls.is_some() {
+        return false;
+    }
+    let (known, added) = (names(known), names(added));
+    let shares_name = known == added || added.iter().any(|name| known.contains(name));
+    !shares_name || old.prefix() != new.prefix()
 }
 
-fn names(tls: &PortTls) -> Vec<String> {
-    tls.names
-        .iter()
-        .map(|name| PortTls::normal_name(name))
-        .collect()
+fn names(port: &PortSpec) -> Vec<String> {
+    let names = port.options.names().iter();
+    names.map(|name| PortTls::normal_name(name)).collect()
 }
 
 /// A port in the format of `--publish`.
 fn shown(port: &PortSpec) -> String {
+    numbers(port) + &port.options.route_text()
+}
+
+fn numbers(port: &PortSpec) -> String {
     let published = match port.published {
         0 => String::new(),
         published => format!("{published}:"),
@@ -131,7 +158,7 @@ fn shown(port: &PortSpec) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::PortOptions;
+    use crate::model::{PortOptions, PortRoute};
     use crate::testing::ingress;
 
     fn https(names: &str) -> PortSpec {
@@ -146,6 +173,39 @@ mod tests {
             },
             ..ingress(443, 80)
         }
+    }
+
+    fn plain(hosts: &[&str], path: &str) -> PortSpec {
+        let mut port = ingress(80, 80);
+        port.options.route = Some(PortRoute {
+            hosts: hosts.iter().map(ToString::to_string).collect(),
+            path: path.to_owned(),
+            ..PortRoute::default()
+        });
+        port
+    }
+
+    #[test]
+    fn an_edit_of_one_route_keeps_the_others() {
+        let mut ports = vec![ingress(80, 80)];
+        let all = [
+            plain(&["a", "b"], ""),
+            plain(&["a"], "/x"),
+            plain(&[], "/x"),
+        ];
+        for _ in 0..2 {
+            edit(&mut ports, &[], &all).unwrap();
+            assert_eq!(ports, all);
+        }
+        edit(&mut ports, &[plain(&[], "/x/")], &[]).unwrap();
+        assert_eq!(ports, all[..2]);
+        edit(&mut ports, &[plain(&["a"], "/")], &[]).unwrap();
+        assert_eq!(ports, [plain(&["b"], ""), plain(&["a"], "/x")]);
+        let error = edit(&mut ports, &[plain(&[], "/y")], &[]).unwrap_err();
+        assert!(error.to_string().contains(",host=a,path=/x"), "{error}");
+        // Without its last name, a route would get all hosts.
+        edit(&mut ports, &[plain(&["b"], "")], &[]).unwrap();
+        assert_eq!(ports, [plain(&["a"], "/x")]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ListenAddress, Listener};
-use crate::model::{Content, PortTls, Protocol, Service, StoredFile};
+use crate::model::{Content, PortTls, Service, StoredFile};
 use crate::state::State;
 
 /// Certificates and redirects.
@@ -117,7 +117,7 @@ fn redirect(state: &State, listeners: &[Listener]) -> Option<Redirect> {
     // Ports with mode=host count as well, although they have no listener.
     let services = state.services().filter(|service| !service.removing);
     let mut ports = services.flat_map(|service| &service.spec.ports);
-    let is_taken = ports.any(|own| (own.published, own.protocol) == (port, Protocol::Tcp));
+    let is_taken = ports.any(|own| own.prevents_redirects(to.ip));
     let listen = ListenAddress { port, ..to };
     (!is_taken).then_some(Redirect { listen, to })
 }

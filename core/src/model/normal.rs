@@ -21,6 +21,7 @@ impl ServiceSpec {
             if let Some(tls) = &mut port.options.tls {
                 tls.normalize();
             }
+            port.options.normalize_route();
         }
         if let (Some(autoscale), ServiceMode::Replicated { replicas }) =
             (self.autoscale, &mut self.mode)

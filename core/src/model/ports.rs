@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::cidr::Cidr;
+use super::route::PortRoute;
 use super::tls::PortTls;
 
 /// Transport protocol of a port.
@@ -104,6 +105,57 @@ pub struct PortOptions {
     /// Present if the balancer ends TLS.
     #[serde(rename = "TLS", skip_serializing_if = "Option::is_none")]
     pub tls: Option<PortTls>,
+    /// Present if the balancer chooses the service by the host name or the path of each request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub route: Option<PortRoute>,
+}
+
+impl PortOptions {
+    /// Whether names or paths can tell this port from others with the same number.
+    #[must_use]
+    pub fn can_share(&self) -> bool {
+        self.tls.is_some() || self.route.is_some()
+    }
+
+    /// The server names, or the host names of a route without TLS.
+    #[must_use]
+    pub fn names(&self) -> &[String] {
+        match (&self.tls, &self.route) {
+            (Some(tls), _) => &tls.names,
+            (None, Some(route)) => &route.hosts,
+            (None, None) => &[],
+        }
+    }
+
+    /// The prefix of the route; empty for all paths.
+    #[must_use]
+    pub fn prefix(&self) -> &str {
+        self.route.as_ref().map_or("", PortRoute::prefix)
+    }
+
+    /// The route as options of `--publish`, each after a comma. Empty without a route.
+    #[must_use]
+    pub fn route_text(&self) -> String {
+        let Some(route) = &self.route else {
+            return String::new();
+        };
+        let hosts = route.hosts.join(",");
+        match (hosts.as_str(), route.prefix()) {
+            ("", "") => ",path=/".to_owned(),
+            ("", path) => format!(",path={path}"),
+            (hosts, "") => format!(",host={hosts}"),
+            (hosts, path) => format!(",host={hosts},path={path}"),
+        }
+    }
+
+    pub(super) fn normalize_route(&mut self) {
+        if let Some(route) = &mut self.route {
+            route.normalize();
+        }
+        if self.tls.is_some() && self.route == Some(PortRoute::default()) {
+            self.route = None;
+        }
+    }
 }
 
 /// Why two ports cannot both be published on one node.
@@ -113,6 +165,8 @@ pub(crate) enum Conflict<'a> {
     Number,
     /// They have the same number and this server name.
     Name(&'a str),
+    /// They have the same number, this name and this prefix. Both can be empty.
+    Route(&'a str, &'a str),
     /// They take the certificate of this server name from different sources. A balancer has one for each name.
     Certificate(&'a str),
 }
@@ -143,19 +197,52 @@ impl PortSpec {
         [self.mode, other.mode].contains(&PortMode::Ingress) && self.conflict(other).is_some()
     }
 
+    /// Whether this port keeps port 80 from redirecting to a port with TLS at this address.
+    pub(crate) fn prevents_redirects(&self, address: Option<IpAddr>) -> bool {
+        let is_plain_http = self.options.tls.is_none() && self.options.route.is_some();
+        (self.published, self.protocol) == (PortTls::HTTP_PORT, Protocol::Tcp)
+            && !(is_plain_http && self.address == address)
+    }
+
     pub(crate) fn conflict(&self, other: &Self) -> Option<Conflict<'_>> {
         let same_number = self.published != 0
             && (self.published, self.protocol) == (other.published, other.protocol);
         let Some((own, theirs)) = self.options.tls.as_ref().zip(other.options.tls.as_ref()) else {
-            return same_number.then_some(Conflict::Number);
+            return self.plain_conflict(other).filter(|_| same_number);
         };
         if same_number && self.address != other.address {
             return Some(Conflict::Number);
         }
         let name = own.shared_name(theirs)?;
-        if same_number {
+        let prefix = self.options.prefix();
+        let same_path = prefix == other.options.prefix();
+        if same_number && (own.raw || theirs.raw || (same_path && prefix.is_empty())) {
             return Some(Conflict::Name(name));
         }
+        if same_number && same_path {
+            return Some(Conflict::Route(name, prefix));
+        }
         (own.secret != theirs.secret).then_some(Conflict::Certificate(name))
+    }
+
+    /// The conflict of two ports with one number, of which at most one has TLS.
+    fn plain_conflict(&self, other: &Self) -> Option<Conflict<'_>> {
+        let is_plain = self.options.tls.is_none() && other.options.tls.is_none();
+        let routes = self
+            .options
+            .route
+            .as_ref()
+            .zip(other.options.route.as_ref());
+        let Some((own, theirs)) = routes.filter(|_| is_plain && self.address == other.address)
+        else {
+            return Some(Conflict::Number);
+        };
+        let name = if own.hosts.is_empty() && theirs.hosts.is_empty() {
+            ""
+        } else {
+            let shared = own.hosts.iter().find(|host| theirs.hosts.contains(host));
+            shared?.as_str()
+        };
+        (own.prefix() == theirs.prefix()).then_some(Conflict::Route(name, own.prefix()))
     }
 }

@@ -8,7 +8,7 @@ use super::id::FileId;
 use super::invalid::{InvalidSpec, invalid};
 
 /// The maximum number of names of one port. Each one may cause an order at the authority.
-const MAX_NAMES: usize = 100;
+pub(super) const MAX_NAMES: usize = 100;
 
 /// The limits of DNS (RFC 1035).
 const MAX_NAME: usize = 253;
@@ -76,7 +76,7 @@ impl PortTls {
             Some("clients send no server name for an IP address: use a name from DNS")
         } else if !name.is_ascii() {
             Some("write the name in punycode (xn--…)")
-        } else if name.len() > MAX_NAME || !domain.split('.').all(is_label) {
+        } else if !is_name(name) {
             Some("expected a name from DNS, such as shop.example.com")
         } else if self.secret.is_some() {
             None
@@ -95,6 +95,12 @@ impl PortTls {
     pub(super) fn shared_name(&self, other: &Self) -> Option<&String> {
         self.names.iter().find(|name| other.names.contains(name))
     }
+}
+
+/// Whether this is a name from DNS, or a wildcard.
+pub(super) fn is_name(name: &str) -> bool {
+    let domain = name.strip_prefix("*.").unwrap_or(name);
+    name.len() <= MAX_NAME && domain.split('.').all(is_label)
 }
 
 fn is_label(label: &str) -> bool {

@@ -416,6 +416,15 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
             }
             tls.validate()?;
         }
+        if let Some(route) = &port.options.route {
+            if (port.protocol, port.mode) != (Protocol::Tcp, PortMode::Ingress) {
+                return invalid(format!(
+                    "port {}:{} cannot have host, path or trust-proxy, which need TCP and mode=ingress: remove the option",
+                    port.published, port.target
+                ));
+            }
+            route.validate(port.options.tls.as_ref())?;
+        }
         no_conflict(port, &ports[..position])?;
     }
     Ok(())
@@ -429,6 +438,9 @@ fn no_conflict(port: &PortSpec, others: &[PortSpec]) -> Result<(), InvalidSpec> 
         Some(Conflict::Name(name)) => {
             invalid(format!("{name} is published twice on port {number}"))
         }
+        Some(Conflict::Route(name, path)) => invalid(format!(
+            "route {name}{path}/ is published twice on port {number}"
+        )),
         Some(Conflict::Certificate(name)) => invalid(format!(
             "{name} has two different certificates: give all its ports the same cert=SECRET, or none"
         )),

@@ -48,7 +48,11 @@ fn listener(
     hosts: &mut BTreeMap<String, SocketAddr>,
 ) -> Listener {
     // Without `..`, so that a new option cannot be forgotten here.
-    let PortOptions { accept_proxy, tls } = &listener.options;
+    let PortOptions {
+        accept_proxy,
+        tls,
+        route,
+    } = &listener.options;
     let endpoints = listener.endpoints.iter().map(|endpoint| Endpoint {
         id: endpoint.task.to_string(),
         address: endpoint.address,
@@ -81,6 +85,12 @@ fn listener(
         tls: tls.as_ref().map(|tls| table::Tls {
             names: tls.names.clone(),
             raw: tls.raw,
+        }),
+        route: route.as_ref().map(|route| table::Route {
+            hosts: route.hosts.clone(),
+            path: route.prefix().to_owned(),
+            strip_path: route.strip_path,
+            trust_proxy: route.trust_proxy.iter().map(network).collect(),
         }),
     }
 }

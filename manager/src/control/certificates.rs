@@ -128,12 +128,12 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
 
 /// A PROXY header comes before the server name, so services on one port cannot differ in it.
 fn different_proxies(spec: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
-    let mut ports = spec.ports.iter().filter(|port| port.options.tls.is_some());
+    let mut ports = spec.ports.iter().filter(|port| port.options.can_share());
     let port = ports.find(|port| {
         let mut theirs = other
             .ports
             .iter()
-            .filter(|theirs| theirs.options.tls.is_some());
+            .filter(|theirs| theirs.options.can_share());
         theirs.any(|theirs| {
             theirs.published == port.published
                 && theirs.options.accept_proxy != port.options.accept_proxy
@@ -263,6 +263,7 @@ mod tests {
                 options: swarmlet_core::model::PortOptions {
                     accept_proxy: vec![proxies.parse().unwrap()],
                     tls: Some(PortTls::default()),
+                    route: None,
                 },
                 ..PortSpec::default()
             }],

@@ -1,6 +1,7 @@
 //! Warnings about published ports.
 
 use swarmlet_core::model::{PortSpec, ServiceSpec};
+use swarmlet_core::redirects;
 use swarmlet_core::state::State;
 
 use super::certificates;
@@ -8,6 +9,7 @@ use super::certificates;
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = certificates::warnings(state, spec);
     warnings.extend(first_udp_port(state, spec));
+    warnings.extend(redirects::warning(state, spec).map(|text| text + "\n"));
     warnings
 }
 

@@ -50,6 +50,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 5, 380]),
     (2, &[4, 8, 380]),
     (2, &[4, 9, 380]),
+    // `route` of the ports of services and tasks
+    (2, &[4, 5, 9, 360]),
+    (2, &[4, 8, 9, 360]),
+    (2, &[5, 8, 360]),
     // operations
     (2, &[140]),
     // networks.spec.mtu

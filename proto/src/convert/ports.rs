@@ -1,6 +1,8 @@
 //! Converts published ports.
 
-use swarmlet_core::model::{PortMode, PortOptions, PortSpec, PortTls, Protocol, ProxyProtocol};
+use swarmlet_core::model::{
+    PortMode, PortOptions, PortRoute, PortSpec, PortTls, Protocol, ProxyProtocol,
+};
 
 use super::Malformed;
 use super::field::{Field, enumeration, mirrored, nested, port, record};
@@ -15,7 +17,13 @@ record!(PortTls {
     secret,
     secret_id
 });
-nested!(PortTls);
+record!(PortRoute {
+    hosts,
+    path,
+    strip_path,
+    trust_proxy
+});
+nested!(PortTls, PortRoute);
 
 /// Encodes the version of the PROXY protocol; absent if it is not used.
 pub(super) fn proxy_protocol_to(version: Option<ProxyProtocol>) -> Option<i32> {
@@ -38,10 +46,11 @@ pub(super) trait WithOptions: Sized {
 macro_rules! with_options {
     ($($message:ty),+) => {
         $(impl WithOptions for $message {
-            fn with_options(PortOptions { accept_proxy, tls }: &PortOptions) -> Self {
+            fn with_options(PortOptions { accept_proxy, tls, route }: &PortOptions) -> Self {
                 Self {
                     accept_proxy: accept_proxy.encode(),
                     tls: tls.encode(),
+                    route: route.encode(),
                     ..Self::default()
                 }
             }
@@ -50,6 +59,7 @@ macro_rules! with_options {
                 Ok(PortOptions {
                     accept_proxy: Field::decode("accept_proxy", self.accept_proxy.clone())?,
                     tls: Field::decode("tls", self.tls.clone())?,
+                    route: Field::decode("route", self.route.clone())?,
                 })
             }
         })+

@@ -8,11 +8,11 @@ use proptest::prelude::*;
 use swarmlet_core::endpoints::{Https, ListenAddress, Redirect, ServerCertificate};
 use swarmlet_core::model::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, Content, IssuedCertificate,
-    PortTls, Protocol, Timestamp,
+    PortOptions, PortRoute, PortTls, Protocol, Timestamp,
 };
 
 use super::file::file_id;
-use super::{text, timestamp, version};
+use super::{networks, text, timestamp, version};
 
 /// The part of the state.
 pub(crate) type Stored = (Option<AcmeAccount>, Vec<Certificate>);
@@ -21,7 +21,25 @@ pub(super) fn stored() -> BoxedStrategy<Stored> {
     (option::of(account()), vec(certificate(), 0..3)).boxed()
 }
 
-pub(super) fn tls() -> BoxedStrategy<Option<PortTls>> {
+pub(super) fn options() -> BoxedStrategy<PortOptions> {
+    let route = (vec(text(), 0..3), text(), any::<bool>(), networks()).prop_map(
+        |(hosts, path, strip_path, trust_proxy)| PortRoute {
+            hosts,
+            path,
+            strip_path,
+            trust_proxy,
+        },
+    );
+    (networks(), tls(), option::of(route))
+        .prop_map(|(accept_proxy, tls, route)| PortOptions {
+            accept_proxy,
+            tls,
+            route,
+        })
+        .boxed()
+}
+
+fn tls() -> BoxedStrategy<Option<PortTls>> {
     let parts = (
         vec(text(), 0..3),
         any::<bool>(),

@@ -115,18 +115,16 @@ fn lb_policy() -> impl Strategy<Value = LbPolicy> {
 
 fn port_spec() -> impl Strategy<Value = PortSpec> {
     let ports = (any::<u16>(), any::<u16>());
-    let balancer = (networks(), option::of(any::<IpAddr>()), https::tls());
+    let balancer = (https::options(), option::of(any::<IpAddr>()));
     (ports, protocol(), port_mode(), proxy_protocol(), balancer).prop_map(
-        |((target, published), protocol, mode, proxy_protocol, (accept_proxy, address, tls))| {
-            PortSpec {
-                target,
-                published,
-                protocol,
-                mode,
-                proxy_protocol,
-                options: PortOptions { accept_proxy, tls },
-                address,
-            }
+        |((target, published), protocol, mode, proxy_protocol, (options, address))| PortSpec {
+            target,
+            published,
+            protocol,
+            mode,
+            proxy_protocol,
+            options,
+            address,
         },
     )
 }
@@ -455,7 +453,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         listen,
         service_id(),
         text(),
-        (lb_policy(), any::<[bool; 2]>(), networks(), https::tls()),
+        (lb_policy(), any::<[bool; 2]>(), https::options()),
         vec(endpoint, 0..3),
     )
         .prop_map(|(listen, service, service_name, lb, endpoints)| Listener {
@@ -465,10 +463,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
             policy: lb.0,
             prefer_local: lb.1[0],
             expects_endpoint: lb.1[1],
-            options: PortOptions {
-                accept_proxy: lb.2,
-                tls: lb.3,
-            },
+            options: lb.2,
             endpoints,
         });
     let listeners = vec(listener, 0..3);

@@ -153,12 +153,14 @@ fn port_lines(ports: &[ServedPort]) -> Vec<String> {
         for (is_local, clients) in [(false, ""), (true, ", for clients on it")] {
             let ports = ports.iter().filter(|port| !port.has_tls);
             let ports = ports.filter(|port| (port.answers, port.is_local) == (answers, is_local));
-            let numbers: Vec<String> = ports
+            let mut numbers: Vec<String> = ports
                 .map(|port| match port.protocol {
                     Protocol::Tcp => port.published.to_string(),
                     Protocol::Udp => format!("{}/udp", port.published),
                 })
                 .collect();
+            // Routes share a port.
+            numbers.dedup();
             if !numbers.is_empty() {
                 lines.push(format!(
                     "{verb} on port {} of every node{clients}",

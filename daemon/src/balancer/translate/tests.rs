@@ -37,6 +37,7 @@ fn tables_are_translated() {
         options: PortOptions {
             accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
             tls: None,
+            route: None,
         },
         endpoints: vec![endpoint(1, false), endpoint(2, true)],
     };

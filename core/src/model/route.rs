@@ -1,0 +1,145 @@
+//! Routes: which HTTP requests of a published port go to a service.
+//!
+//! A port with TLS has the names of its [`PortTls`], and needs a [`PortRoute`] only for further options. On a port
+//! without TLS, the presence of a route makes the balancer read HTTP. `lb/src/route.rs` has the rules for matching.
+
+use std::net::IpAddr;
+
+use serde::Serialize;
+
+use super::cidr::Cidr;
+use super::invalid::{InvalidSpec, invalid};
+use super::tls::{MAX_NAMES, PortTls, is_name};
+
+/// Limits the work of a balancer for each request.
+const MAX_PATH: usize = 256;
+
+/// Which requests a service gets, and how the balancer forwards them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PortRoute {
+    /// The host names on a port without TLS; all hosts if there is none. `*.example.com` stands for one label.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+    /// A prefix of whole segments. Its normal form has no slash at the end, so it is empty for all paths.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// Whether tasks get the path without the prefix.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strip_path: bool,
+    /// Clients from these networks may set `X-Forwarded-For` and `X-Forwarded-Proto`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trust_proxy: Vec<Cidr>,
+}
+
+impl PortRoute {
+    /// The prefix in its normal form.
+    #[must_use]
+    pub fn prefix(&self) -> &str {
+        self.path.trim_end_matches('/')
+    }
+
+    pub(super) fn normalize(&mut self) {
+        for host in &mut self.hosts {
+            *host = PortTls::normal_name(host);
+        }
+        self.hosts.sort();
+        self.hosts.dedup();
+        self.path = self.prefix().to_owned();
+        self.trust_proxy.sort_by_cached_key(ToString::to_string);
+        self.trust_proxy.dedup();
+    }
+
+    /// `tls` is that of the same port.
+    pub(super) fn validate(&self, tls: Option<&PortTls>) -> Result<(), InvalidSpec> {
+        if tls.is_some_and(|tls| tls.raw) {
+            return invalid(
+                "a port with raw reads no HTTP, so it cannot have host, path, strip-path or trust-proxy: remove raw, \
+                 which gRPC does not need"
+                    .to_owned(),
+            );
+        }
+        if let Some(host) = self.hosts.first().filter(|_| tls.is_some()) {
+            return invalid(format!(
+                "host={host} is for ports without TLS: add the name to tls= instead"
+            ));
+        }
+        if self.hosts.len() > MAX_NAMES {
+            let count = self.hosts.len();
+            return invalid(format!(
+                "a route has {count} host names: at most {MAX_NAMES}"
+            ));
+        }
+        let is_host = |host: &str| is_name(host) && host.parse::<IpAddr>().is_err();
+        if let Some(host) = self.hosts.iter().find(|host| !is_host(host)) {
+            return invalid(format!(
+                "invalid host name {host:?}: expected a name from DNS without a port, such as shop.example.com or \
+                 *.example.com; a route without a host name gets the requests for all other hosts"
+            ));
+        }
+        if let Some(flaw) = flaw(self.prefix()) {
+            return invalid(format!("invalid path {:?}: {flaw}", self.path));
+        }
+        if self.strip_path && self.prefix().is_empty() {
+            return invalid(
+                "strip-path has no prefix to remove: add a path such as /api".to_owned(),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Balancers refuse a whole table for a prefix that this would refuse (`lb/src/route/path.rs`).
+fn flaw(prefix: &str) -> Option<&'static str> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~@:+=".contains(&byte);
+    let mut segments = prefix.split('/');
+    if segments.next() != Some("") {
+        Some("it must begin with a slash, as in /api")
+    } else if prefix.contains('*') {
+        Some("a path matches everything below it: write /api instead of /api/*")
+    } else if !prefix.bytes().all(is_plain) {
+        Some("expected only letters, digits, slashes and -._~@:+=")
+    } else if segments.any(|segment| ["", ".", ".."].contains(&segment)) {
+        Some("remove the segments that are empty, . or ..")
+    } else if prefix.len() > MAX_PATH {
+        Some("at most 256 characters")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_named() {
+        let long = "/a".repeat(129);
+        for (host, path, expected) in [
+            ("Shop.example.com.", "/api/v1.2/", ""),
+            ("*.example.com", "/", ""),
+            ("localhost", "/.well-known", ""),
+            ("a.example:80", "", "without a port"),
+            ("10.0.0.1", "", "a name from DNS"),
+            ("*", "", "all other hosts"),
+            ("a", "api", "begin with a slash"),
+            ("a", "/api/*", "everything below it"),
+            ("a", "/a?b", "only letters"),
+            ("a", "/%61", "only letters"),
+            ("a", "/a//b", "empty, . or .."),
+            ("a", "/a/..", "empty, . or .."),
+            ("a", &long, "at most 256"),
+        ] {
+            let mut route = PortRoute {
+                hosts: vec![host.to_owned()],
+                path: path.to_owned(),
+                ..PortRoute::default()
+            };
+            route.normalize();
+            let error = route.validate(None).err();
+            let error = error.map(|error| error.to_string()).unwrap_or_default();
+            assert_eq!(error.is_empty(), expected.is_empty(), "{route:?}: {error}");
+            assert!(error.contains(expected), "{route:?}: {error}");
+        }
+    }
+}
