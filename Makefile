@@ -243,7 +243,7 @@ bench-core: ## Decisions over large clusters, and how their time grows.
 bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (as root; 20 minutes).
 	$(BENCH)/bench-lb --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
-bench-tls: bench-binaries ## The cost of HTTPS, compared with HAProxy (as root; 2 minutes).
+bench-tls: bench-binaries ## The cost of HTTPS and of routes, compared with HAProxy (as root).
 	$(BENCH)/bench-tls --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench-mesh: bench-binaries ## Short connections into a container, compared with HAProxy and nft (as root; 2 minutes).

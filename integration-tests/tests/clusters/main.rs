@@ -22,6 +22,7 @@ mod manual;
 mod many_deployments;
 mod network;
 mod package;
+mod routes;
 mod six_nodes;
 mod stacks;
 mod swarm;

@@ -1,5 +1,6 @@
-//! Measures what HTTPS costs in the stand-alone balancer and in HAProxy. See `method.md`.
+//! Measures what HTTPS and routes cost in the stand-alone balancer and in HAProxy. See `method.md`.
 
+mod routes;
 mod servers;
 mod workload;
 
@@ -12,7 +13,7 @@ use swarmlet_integration_tests::bench::{self, Machine, Summary, Testbed};
 use workload::{Sample, WORKLOADS, Workload};
 
 #[derive(Parser)]
-#[command(about = "Compares the cost of HTTPS with HAProxy's; needs root")]
+#[command(about = "Compares the cost of HTTPS and routes with HAProxy's; needs root")]
 struct Options {
     /// Rounds; below nine nothing that is close can be told apart.
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..))]
@@ -50,7 +51,7 @@ fn main() -> Result<()> {
         Ok(())
     })?;
     let text = format!(
-        "# HTTPS compared with HAProxy\n\n\
+        "# HTTPS and routes compared with HAProxy\n\n\
          Written by `make bench-tls`. {} Rounds: {}.\n\n\
          {versions}\n\
          ## Processor time of the balancer\n\nMicroseconds per unit; less is better.\n\n{}\n\

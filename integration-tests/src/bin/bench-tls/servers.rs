@@ -14,6 +14,8 @@ use swarmlet_integration_tests::{
     swarmlet_binary, wait_until,
 };
 
+use crate::routes;
+
 /// The name of the certificate.
 pub(crate) const NAME: &str = "bench.test";
 /// The processor of the client and the endpoint.
@@ -74,8 +76,9 @@ http {{
   server {{
     listen 127.0.0.1:{ENDPOINT_PORT}; root {directory};
     set $forwarded "$http_x_forwarded_proto $http_x_forwarded_for $http_x_forwarded_host";
-    if ($forwarded != "https 127.0.0.1 {NAME}") {{ return 400; }}
+    if ($forwarded !~ "^https? 127.0.0.1 {NAME}$") {{ return 400; }}
     location = /small {{ return 200 "ok"; }}
+    location = /r0/small {{ return 200 "ok"; }}
   }}
 }}
 "#
@@ -148,7 +151,8 @@ threads = 1
 port = {port}
 tls = {{ names = ["{NAME}"], certificate = "{pem}" }}
 endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}]
-"#
+{}"#,
+        routes::swarmlet(port, NAME, ENDPOINT_PORT)?
     );
     let mut command = pinned(testbed, BALANCER_PROCESSOR);
     command
@@ -175,7 +179,8 @@ listen site
   http-request set-header X-Forwarded-For %[src]
   http-request set-header X-Forwarded-Host %[req.hdr(host)]
   server endpoint 127.0.0.1:{ENDPOINT_PORT}
-"
+{}",
+        routes::haproxy(port, NAME, ENDPOINT_PORT, testbed.directory())?
     );
     let mut command = pinned(testbed, BALANCER_PROCESSOR);
     command.args(["haproxy", "-db", "-f"]);

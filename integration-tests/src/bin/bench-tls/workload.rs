@@ -3,7 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::bench::Testbed;
 
-use crate::servers::{LOAD_PROCESSOR, NAME, Server, output, pinned};
+use crate::{
+    routes,
+    servers::{LOAD_PROCESSOR, NAME, Server, output, pinned},
+};
 
 /// Requests of one kind.
 pub(crate) struct Workload {
@@ -13,32 +16,52 @@ pub(crate) struct Workload {
     options: &'static str,
     /// A count, because h2load's `--duration` does not stop clients that reconnect.
     requests: u32,
+    /// One of [`routes::COUNTS`] for plain HTTP; `None` for HTTPS.
+    routes: Option<u16>,
 }
 
-pub(crate) const WORKLOADS: [Workload; 4] = [
+pub(crate) const WORKLOADS: [Workload; 6] = [
     Workload {
         name: "full handshake with one request",
         path: "small",
         options: "--h1 --clients=16 --header=connection:close",
         requests: 2_000,
+        routes: None,
     },
     Workload {
         name: "request, HTTP/1.1",
         path: "small",
         options: "--h1 --clients=32",
         requests: 50_000,
+        routes: None,
     },
     Workload {
         name: "request, HTTP/2",
         path: "small",
         options: "--clients=4 --max-concurrent-streams=8",
         requests: 50_000,
+        routes: None,
     },
     Workload {
         name: "MiB of a download",
         path: "bulk",
         options: "--h1 --clients=4",
         requests: 1_000,
+        routes: None,
+    },
+    Workload {
+        name: "request without TLS, 1 route",
+        path: "r0/small",
+        options: "--h1 --clients=32",
+        requests: 50_000,
+        routes: Some(routes::COUNTS[0]),
+    },
+    Workload {
+        name: "request without TLS, 1,000 routes",
+        path: "r0/small",
+        options: "--h1 --clients=32",
+        requests: 50_000,
+        routes: Some(routes::COUNTS[1]),
     },
 ];
 
@@ -55,14 +78,18 @@ impl Workload {
         balancer: &Server,
         size_percent: u32,
     ) -> Result<Sample> {
+        let (scheme, port) = match self.routes {
+            Some(count) => ("http", routes::port(balancer.port, count)),
+            None => ("https", balancer.port),
+        };
         let mut client = pinned(testbed, LOAD_PROCESSOR);
         client
             .args(["timeout", "120", "h2load"])
             .args(["--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--groups=X25519"])
             .args(self.options.split(' '))
             .arg(format!("--requests={}", self.requests / 100 * size_percent))
-            .arg(format!("--connect-to=127.0.0.1:{}", balancer.port))
-            .arg(format!("https://{NAME}/{}", self.path));
+            .arg(format!("--connect-to=127.0.0.1:{port}"))
+            .arg(format!("{scheme}://{NAME}/{}", self.path));
         let before = balancer.cpu_time()?;
         let report = output(&mut client)?;
         let used = balancer.cpu_time()?.saturating_sub(before);
