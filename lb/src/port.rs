@@ -7,8 +7,8 @@
 
 mod endpoint;
 mod finished;
-mod split;
 mod requests;
+mod split;
 mod state;
 mod times;
 mod wait;

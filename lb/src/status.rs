@@ -7,11 +7,11 @@ use std::os::unix::fs::MetadataExt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
     settings::InForce,
     table::{ListenAddress, SplitCounts},
 };
-pub use self::route::{RequestCounts, RouteStatus};
 
 /// The balancer has applied a table: every new connection uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

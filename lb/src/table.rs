@@ -3,8 +3,8 @@
 //! A table is always complete. The balancer computes the differences itself, so
 //! that a lost or repeated message can never leave a partial change.
 
-mod split;
 mod route;
+mod split;
 mod tls;
 
 use std::{
@@ -15,9 +15,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use self::split::{GroupCounts, Split, SplitCounts};
 #[cfg(target_os = "linux")]
 pub(crate) use self::route::Redirected;
+pub use self::split::{GroupCounts, Split, SplitCounts};
 pub use self::{
     route::Route,
     tls::{Certificate, Redirect, Tls},
