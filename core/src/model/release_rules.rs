@@ -19,7 +19,7 @@ impl ServiceSpec {
         };
         match test.parse::<u16>() {
             Ok(number) => port.published == number,
-            Err(_) => names(port).contains(&PortTls::normal_name(test)),
+            Err(_) => port.options.names().contains(&PortTls::normal_name(test)),
         }
     }
 
@@ -83,9 +83,4 @@ impl ServiceSpec {
             self.name
         ))
     }
-}
-
-fn names(port: &PortSpec) -> &[String] {
-    let tls = port.options.tls.as_ref();
-    tls.map_or(&[], |tls| &tls.names)
 }

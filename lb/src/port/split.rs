@@ -158,7 +158,7 @@ impl Port {
         let (new, old) = (group(true), group(false));
         let is_mixed = !new.is_empty() && !old.is_empty();
         let percent = new.first().and_then(member).map(|one| one.0.percent);
-        let is_http = listener.tls.as_ref().is_some_and(|tls| !tls.raw);
+        let is_http = listener.is_http();
         for tracked in choice.tracked.values() {
             // A port that leads to one group only, such as a test port, would spoil the comparison.
             let found = splits.members.get(&tracked.endpoint.id);
