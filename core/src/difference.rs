@@ -74,6 +74,7 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         triggers: _,
         lb: _,
         update: _,
+        release: _,
         rollback: _,
         docker_form,
         origins,

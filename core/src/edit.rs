@@ -21,8 +21,8 @@ use crate::model::settings::Group;
 use crate::model::{
     Attachment, Autoscale, Check, CheckTiming, Constraint, ContainerSettings, ContainerSpec,
     FileKind, FileReference, HealthCheck, HealthTest, HealthTiming, InvalidSpec, LbConfig,
-    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, Resources, RestartPolicy,
-    Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, Triggers, UpdateConfig,
+    LogDriver, Mount, Platform, PortSpec, Preference, RegistryAuth, ReleaseConfig, Resources,
+    RestartPolicy, Section, ServiceMode, ServiceSpec, Strategy, TaskSpec, Triggers, UpdateConfig,
 };
 
 pub use autoscale::keep_autoscaling;
@@ -123,6 +123,7 @@ pub struct ServiceSettings {
     pub no_check: bool,
     pub lb: LbConfig,
     pub update: UpdateConfig,
+    pub release: ReleaseConfig,
     pub rollback: UpdateConfig,
 }
 
@@ -221,6 +222,7 @@ impl ServiceEdit {
         triggers::edit(spec, self)?;
         spec.lb.set(&set.lb);
         set_update(&mut spec.update, &set.update);
+        set_release(&mut spec.release, &set.release);
         set_update(&mut spec.rollback, &set.rollback);
         Ok(())
     }
@@ -236,6 +238,7 @@ impl ServiceEdit {
             Section::Triggers => &mut self.set.triggers,
             Section::Lb => &mut self.set.lb,
             Section::Update => &mut self.set.update,
+            Section::Release => &mut self.set.release,
             Section::Rollback => &mut self.set.rollback,
         }
     }
@@ -383,6 +386,14 @@ fn set_update(config: &mut UpdateConfig, given: &UpdateConfig) {
     if given.parallelism.is_some() || given.order.is_some() {
         config.min_healthy_percent = None;
         config.max_percent = None;
+    }
+    config.set(given);
+}
+
+/// A canary and blue-green exclude each other. An edit that asks for one therefore removes the other.
+fn set_release(config: &mut ReleaseConfig, given: &ReleaseConfig) {
+    if given.percent().is_some() {
+        (config.strategy, config.canary) = (None, None);
     }
     config.set(given);
 }

@@ -88,6 +88,11 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::PutNotifier(_))),
     },
     Feature {
+        name: "a canary or a blue-green update",
+        schema: 2,
+        is_used: |asked| matches!(asked, Asked::Command(Command::StepRelease(_))),
+    },
+    Feature {
         name: "a schedule of backups",
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
@@ -106,6 +111,14 @@ pub const FEATURES: &[Feature] = &[
         name: "`swarmlet run`",
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Service(spec) if spec.one_off.is_some()),
+    },
+    Feature {
+        name: "a route by host name or path",
+        schema: 2,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => spec.ports.iter().any(|port| port.options.route.is_some()),
+            _ => false,
+        },
     },
     ORIGINS,
     // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.

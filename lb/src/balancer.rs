@@ -263,6 +263,7 @@ impl Balancer {
         self.hosts.take_over(&table, &self.shared, &self.weak);
         let closes_ports = self.close_unlisted(&table);
         self.update(&table);
+        self.set_splits(&table);
         self.version = table.version;
         // A balancer that shuts down still learns which endpoints drain:
         // connections that it has accepted may not have chosen an endpoint yet, and
@@ -289,6 +290,19 @@ impl Balancer {
         })
     }
 
+    fn set_splits(&self, table: &Table) {
+        let before = self.shared.splits.load_full();
+        if before.is_empty() && table.splits.is_empty() {
+            return;
+        }
+        let splits = Arc::new(before.next(&table.splits));
+        self.shared.splits.store(Arc::clone(&splits));
+        for (listener, port) in self.published.values().flat_map(Published::listeners) {
+            port.set_splits(&splits, listener);
+        }
+        self.chooser.renew_splits();
+    }
+
     /// Closes the ports that the table does not list. Returns whether there were any.
     fn close_unlisted(&mut self, table: &Table) -> bool {
         let listed = table.addresses();
@@ -312,22 +326,26 @@ impl Balancer {
                 .or_default()
                 .push(listener);
         }
-        for (listen, listed) in by_address {
+        for (&listen, listed) in &by_address {
             let published = self.published.entry(listen).or_insert_with_key(new);
-            published.update(&listed, &self.https, &mut self.removed);
+            let redirected = table.redirected(listen);
+            published.update(listed, redirected, &self.https, &mut self.removed);
             // Hosts are looked up again even if the listener is unchanged, because the
             // table may have new hosts.
             for (listener, port) in published.listeners() {
                 port.set_hosts(|id| self.hosts.get(id).cloned(), listener);
             }
         }
-        for redirect in &table.redirects {
+        let redirects = table.redirects.iter();
+        for redirect in redirects.filter(|one| !by_address.contains_key(&one.listen)) {
             let target = self.published.get(&redirect.to).and_then(Published::front);
             let published = self
                 .published
                 .entry(redirect.listen)
                 .or_insert_with_key(new);
-            published.vacate(target.map(|front| front.redirecting()), &mut self.removed);
+            let both = target.zip(table.redirected(redirect.listen));
+            let front = both.map(|(target, redirected)| target.redirecting(redirected));
+            published.vacate(front, &mut self.removed);
         }
         self.https.close_unwanted();
     }
@@ -438,6 +456,7 @@ impl Balancer {
                 .chain(removed)
                 .chain(self.chooser.leaving())
                 .collect(),
+            splits: self.shared.splits.load().counts(),
             extension: None,
         }
     }

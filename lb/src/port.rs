@@ -6,6 +6,9 @@
 //! choice.
 
 mod endpoint;
+mod finished;
+mod requests;
+mod split;
 mod state;
 mod times;
 mod wait;
@@ -24,11 +27,14 @@ use arc_swap::{ArcSwap, Guard};
 
 use self::{
     endpoint::Counters,
+    requests::Requests,
     state::{Choice, Tracked},
     wait::Gap,
 };
 pub(crate) use self::{
     endpoint::{Endpoint, Lease, find_removed},
+    finished::Finished,
+    split::Splits,
     wait::{Presence, Wait},
 };
 use crate::{
@@ -54,6 +60,7 @@ pub(crate) struct Port {
     refused: AtomicU64,
     shed: AtomicU64,
     waiting: AtomicUsize,
+    pub(crate) requests: Requests,
     /// Separate from the choice, because it is needed before an endpoint is
     /// chosen.
     edge: ArcSwap<Edge>,
@@ -86,6 +93,7 @@ impl Port {
             refused: AtomicU64::new(0),
             shed: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
+            requests: Requests::default(),
             edge: ArcSwap::default(),
             events,
             choice: Mutex::new(Choice {
@@ -95,6 +103,7 @@ impl Port {
                 endpoints: Vec::new(),
                 tracked: HashMap::new(),
                 gap: Gap::default(),
+                groups: None,
             }),
         }
     }

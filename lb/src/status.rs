@@ -1,11 +1,17 @@
 //! The balancer's reports: acknowledgements and status.
 
+mod route;
+
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{settings::InForce, table::ListenAddress};
+pub use self::route::{RequestCounts, RouteStatus};
+use crate::{
+    settings::InForce,
+    table::{ListenAddress, SplitCounts},
+};
 
 /// The balancer has applied a table: every new connection uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +75,7 @@ pub struct Status {
     /// Bytes that one side has sent and the other has not taken yet.
     #[serde(default)]
     pub buffered: u64,
-    /// Number of connections missing in the access log, because it could not be written
+    /// Number of records missing in the access log, because it could not be written
     /// fast enough.
     #[serde(default)]
     pub access_log_dropped: u64,
@@ -95,6 +101,9 @@ pub struct Summary {
     /// Endpoints that the table marks as draining, and endpoints that are no longer in the
     /// table but still have connections. Those of the extension's services are included.
     pub leaving: Vec<RemovedEndpoint>,
+    /// The counts of each of the table's splits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub splits: Vec<SplitCounts>,
     /// What the process's extension reports; `None` if there is no extension.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extension: Option<serde_json::Value>,
@@ -108,12 +117,15 @@ pub struct ListenerStatus {
     pub listen: ListenAddress,
     /// Label from the table.
     pub service: String,
-    /// The server names of a listener with TLS, or the names that a redirect accepts.
+    /// The names of a listener with TLS or a route, or the names that a redirect accepts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     /// The port only redirects to HTTPS. It has no service and no endpoints.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redirect: bool,
+    /// Present if the listener forwards HTTP requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<RouteStatus>,
     /// Addresses that the port is bound on.
     pub bound: Vec<SocketAddr>,
     /// Why the port is not bound on the other addresses.

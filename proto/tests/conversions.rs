@@ -68,6 +68,7 @@ const fn variants() -> usize {
             | Command::SetUpdateStatus { .. }
             | Command::EndWait { .. }
             | Command::StepJob(_)
+            | Command::StepRelease(_)
             | Command::CreateTask { .. }
             | Command::AssignTask { .. }
             | Command::ExplainTask { .. }
@@ -90,7 +91,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    61
+    62
 }
 
 #[test]

@@ -26,6 +26,7 @@ mod printed;
 #[cfg(target_os = "linux")]
 mod reference;
 mod remote;
+mod route;
 mod run;
 mod service;
 mod settings;
@@ -68,10 +69,11 @@ pub(crate) use node::{
 pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
+pub(crate) use route::RouteCommand;
 pub(crate) use run::RunArgs;
 pub(crate) use service::{
-    CreateArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs,
-    ServicePsArgs, ServiceRmArgs, ServiceRunsArgs,
+    CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs,
+    ServiceLsArgs, ServicePsArgs, ServiceRmArgs, ServiceRunsArgs,
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{
@@ -213,6 +215,9 @@ pub(crate) enum Command {
     /// Manage the certificates of ports that are published with tls=NAME
     #[command(subcommand)]
     Certificate(CertificateCommand),
+    /// Show which host names and paths lead to which services
+    #[command(subcommand)]
+    Route(RouteCommand),
     /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),

@@ -39,6 +39,8 @@ pub(crate) enum ServiceCommand {
     /// Settings without a flag stay unchanged; the defaults below apply only to new services. A
     /// change that affects the tasks replaces them, as configured by the --update-* flags.
     Update(Box<ServiceUpdateArgs>),
+    /// Let a canary go on, or switch a blue-green update to the new version
+    Promote(PromoteArgs),
     /// Roll back a service to the last version whose deployment completed
     Rollback(ServiceRollbackArgs),
     /// Show the logs of a service
@@ -71,7 +73,9 @@ pub(crate) struct CreateArgs {
     /// Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for
     /// both forms, as in 443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with
     /// certificates from Let's Encrypt, whose terms you accept by this), cert=SECRET (your own
-    /// certificate instead), raw (TLS without HTTP), proxy-protocol=v1|v2 (send the address of the
+    /// certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain HTTP for these names),
+    /// path=/PREFIX (only requests below this path), strip-path (remove the prefix), trust-proxy=NETWORK,
+    /// repeatable (keep X-Forwarded-For and -Proto from this network), proxy-protocol=v1|v2 (send the address of the
     /// client to the task) and accept-proxy=NETWORK, repeatable (require a PROXY header from
     /// clients in this network)
     #[arg(short, long, value_name = "PORT", value_parser = port)]
@@ -206,6 +210,16 @@ pub(crate) struct RebalanceArgs {
     /// Id, beginning of an id, or name [default: all services]
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+}
+
+/// `service promote`.
+#[derive(Debug, Args)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    pub(crate) wait: WaitFlags,
+    /// Id, beginning of an id, or name
+    #[arg(value_name = "SERVICE")]
+    pub(crate) service: String,
 }
 
 /// `service rm`.

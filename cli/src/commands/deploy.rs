@@ -163,6 +163,11 @@ impl<'a> Changes<'a> {
         for warning in at_risk.into_iter().chain(lost::warnings(stack, &existing)) {
             eprintln!("warning: {warning}");
         }
+        let running: Vec<_> = existing.values().map(|service| &service.spec).collect();
+        let wanted: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
+        if let Some(warning) = swarmlet_core::redirects::of_stack(&running, &wanted) {
+            eprintln!("warning: {warning}");
+        }
         if !args.prune {
             for old in pruned.drain(..) {
                 let name = old.spec.name;

@@ -186,7 +186,8 @@ fn published(port: &PortSpec) -> String {
         .tls
         .as_ref()
         .map(|tls| format!(" tls={}", tls.names.join(",")));
-    let names = names.unwrap_or_default();
+    let route = port.options.route_text().replacen(',', " ", 1);
+    let names = names.unwrap_or_default() + &route;
     format!(
         "{at}:{}->{}/{}{names}",
         port.published, port.target, port.protocol
@@ -365,7 +366,11 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             line(name, &value);
         }
     }
-    for (name, value) in spec.task.container().iter().flat_map(|it| container(it)) {
+    let (release, first) = (update::release_lines(&spec.release), spec.task.container());
+    for (name, value) in release
+        .into_iter()
+        .chain(first.into_iter().flat_map(container))
+    {
         line(name, &value);
     }
     let engine = spec.task.container().map(|it| engine::lines(&it.engine));
@@ -395,6 +400,14 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
             let secret = tls.secret.as_ref().map(|name| format!("secret {name}"));
             line("  Certificate:", secret.as_deref().unwrap_or("by ACME"));
             line("  Forwards:", if tls.raw { "raw bytes" } else { "HTTP" });
+        }
+        if let Some(route) = &port.options.route {
+            if route.strip_path {
+                line("  Strips path:", route.prefix());
+            }
+            for network in &route.trust_proxy {
+                line("  Trusts proxy:", &network.to_string());
+            }
         }
         if let Some(version) = port.proxy_protocol {
             line("  PROXY protocol:", &version.to_string());

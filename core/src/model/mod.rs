@@ -43,8 +43,11 @@ mod placement;
 mod ports;
 mod problem;
 mod reach;
+mod release;
+mod release_rules;
 mod resources;
 mod restoration;
+mod route;
 mod runnable;
 mod service;
 mod setting_places;
@@ -118,15 +121,17 @@ pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol};
 pub use problem::{Closed, DiskUser, Impairment, NodeProblem, Place, Problem, ProblemKind};
 pub use reach::{ClosedPort, Probed, Reach};
+pub use release::{Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
 pub use resources::{ResourceRequirements, Resources};
 pub use restoration::{LostVolume, Restoration, Returning};
+pub use route::PortRoute;
 pub use runnable::MAX_HOSTNAME;
 pub use service::{Rebalance, Service, ServiceSpec};
 pub use setting_places::{Section, Setting};
 pub use settings::{
     CheckTiming, ContainerSettings, EndpointMode, EngineSettings, FailureAction, FailureRatio,
-    HealthTiming, InvalidRatio, LbConfig, LbPolicy, RestartCondition, RestartPolicy, Strategy,
-    UnhealthyAction, UpdateConfig, UpdateOrder,
+    HealthTiming, InvalidRatio, LbConfig, LbPolicy, Promotion, ReleaseConfig, RestartCondition,
+    RestartPolicy, Strategy, UnhealthyAction, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 pub use settings::{Concurrency, MissedFires, Triggers};
 pub use shared::Shared;

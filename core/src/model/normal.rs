@@ -21,6 +21,7 @@ impl ServiceSpec {
             if let Some(tls) = &mut port.options.tls {
                 tls.normalize();
             }
+            port.options.normalize_route();
         }
         if let (Some(autoscale), ServiceMode::Replicated { replicas }) =
             (self.autoscale, &mut self.mode)
@@ -34,6 +35,7 @@ impl ServiceSpec {
             let condition = &mut self.task.restart.condition;
             condition.get_or_insert(RestartCondition::OnFailure);
         }
+        self.release.remove_empty_texts();
         let placement = &mut self.task.placement;
         sort_by_text(&mut placement.constraints);
         normalize_platforms(&mut placement.platforms);

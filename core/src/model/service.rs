@@ -16,7 +16,7 @@ use super::network::ServiceAddress;
 use super::one_off::{OneOff, OneOffCommand};
 use super::origins::Origins;
 use super::ports::PortSpec;
-use super::settings::{LbConfig, Triggers, UpdateConfig};
+use super::settings::{LbConfig, ReleaseConfig, Triggers, UpdateConfig};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
 use super::tls::PortTls;
@@ -137,6 +137,12 @@ pub struct ServiceSpec {
         skip_serializing_if = "UpdateConfig::is_empty"
     )]
     pub update: UpdateConfig,
+    /// Whether updates begin with a canary, or are blue-green.
+    #[serde(
+        rename = "ReleaseConfig",
+        skip_serializing_if = "ReleaseConfig::is_empty"
+    )]
+    pub release: ReleaseConfig,
     /// How a rollback replaces tasks. A rollback cannot be rolled back, so its failure action is to pause or to
     /// continue.
     #[serde(
@@ -192,6 +198,7 @@ impl ServiceSpec {
             },
             lb: self.lb.in_effect(),
             update: self.update.in_effect(),
+            release: self.release.in_effect(),
             rollback: self.rollback.in_effect(),
             ..self.clone()
         }

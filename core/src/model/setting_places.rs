@@ -2,8 +2,8 @@
 
 use super::service::ServiceSpec;
 use super::settings::{
-    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, RestartPolicy,
-    Row, Topic, Triggers, UpdateConfig, Value,
+    CheckTiming, ContainerSettings, EngineSettings, Group, HealthTiming, LbConfig, ReleaseConfig,
+    RestartPolicy, Row, Topic, Triggers, UpdateConfig, Value,
 };
 
 /// A place of a specification that contains a struct of the table.
@@ -21,12 +21,13 @@ pub enum Section {
     Triggers,
     Lb,
     Update,
+    Release,
     Rollback,
 }
 
 impl Section {
     /// Every section.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Container,
         Self::Engine,
         Self::Health,
@@ -35,6 +36,7 @@ impl Section {
         Self::Triggers,
         Self::Lb,
         Self::Update,
+        Self::Release,
         Self::Rollback,
     ];
 
@@ -50,6 +52,7 @@ impl Section {
             Self::Triggers => Triggers::ROWS,
             Self::Lb => LbConfig::ROWS,
             Self::Update | Self::Rollback => UpdateConfig::ROWS,
+            Self::Release => ReleaseConfig::ROWS,
         }
     }
 
@@ -65,6 +68,7 @@ impl Section {
             Self::Triggers => &spec.triggers,
             Self::Lb => &spec.lb,
             Self::Update => &spec.update,
+            Self::Release => &spec.release,
             Self::Rollback => &spec.rollback,
         })
     }
@@ -80,6 +84,7 @@ impl Section {
             Self::Triggers => &mut spec.triggers,
             Self::Lb => &mut spec.lb,
             Self::Update => &mut spec.update,
+            Self::Release => &mut spec.release,
             Self::Rollback => &mut spec.rollback,
         })
     }
@@ -90,7 +95,7 @@ impl Section {
         Some(match self {
             Self::Container | Self::Engine => "TaskTemplate/ContainerSpec",
             Self::Health => "TaskTemplate/ContainerSpec/Healthcheck",
-            Self::Check | Self::Triggers => return None,
+            Self::Check | Self::Triggers | Self::Release => return None,
             Self::Restart => "TaskTemplate/RestartPolicy",
             Self::Lb => "EndpointSpec",
             Self::Update => "UpdateConfig",
@@ -101,7 +106,7 @@ impl Section {
     /// The path from a service of a Compose file to its mapping, with a dot after each key.
     fn compose_prefix(self) -> &'static str {
         match self {
-            Self::Container | Self::Engine | Self::Check | Self::Triggers => "",
+            Self::Container | Self::Engine | Self::Check | Self::Triggers | Self::Release => "",
             Self::Health => "healthcheck.",
             Self::Restart => "deploy.restart_policy.",
             Self::Lb => "deploy.",
@@ -112,7 +117,7 @@ impl Section {
 
     fn flag_prefix(self) -> &'static str {
         match self {
-            Self::Update => "update-",
+            Self::Update | Self::Release => "update-",
             Self::Rollback => "rollback-",
             _ => "",
         }
@@ -126,7 +131,7 @@ impl Section {
             Self::Restart => Topic::Restarts,
             Self::Triggers => Topic::Schedules,
             Self::Lb => Topic::Network,
-            Self::Update | Self::Rollback => Topic::Updates,
+            Self::Update | Self::Release | Self::Rollback => Topic::Updates,
         }
     }
 }

@@ -12,6 +12,7 @@ use swarmlet_lb::status::Summary;
 use swarmlet_lb::table::{self, Endpoint, EndpointState, Host, Listener, Table};
 use swarmlet_network::table::Published;
 
+use super::splits;
 use crate::network::policy;
 
 /// Converts a table for the balancer.
@@ -36,6 +37,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
         certificates: https.certificates.iter().map(certificate).collect(),
         challenges: https.challenges.iter().map(certificate).collect(),
         redirects: https.redirect.iter().map(redirect).collect(),
+        splits: table.splits.iter().map(splits::split).collect(),
     }
 }
 
@@ -46,7 +48,11 @@ fn listener(
     hosts: &mut BTreeMap<String, SocketAddr>,
 ) -> Listener {
     // Without `..`, so that a new option cannot be forgotten here.
-    let PortOptions { accept_proxy, tls } = &listener.options;
+    let PortOptions {
+        accept_proxy,
+        tls,
+        route,
+    } = &listener.options;
     let endpoints = listener.endpoints.iter().map(|endpoint| Endpoint {
         id: endpoint.task.to_string(),
         address: endpoint.address,
@@ -79,6 +85,12 @@ fn listener(
         tls: tls.as_ref().map(|tls| table::Tls {
             names: tls.names.clone(),
             raw: tls.raw,
+        }),
+        route: route.as_ref().map(|route| table::Route {
+            hosts: route.hosts.clone(),
+            path: route.prefix().to_owned(),
+            strip_path: route.strip_path,
+            trust_proxy: route.trust_proxy.iter().map(network).collect(),
         }),
     }
 }
@@ -149,6 +161,7 @@ pub(super) fn report(generations: &[Summary], relayed: u64) -> SinkReport {
     SinkReport {
         version: current.map_or(0, |summary| summary.table_version.min(relayed)),
         draining,
+        counted: splits::counted(generations),
         port_problems: errors
             .into_iter()
             .flatten()

@@ -40,6 +40,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/volumes.md", RunsAfter(NO_SERVICES)),
     ("docs/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/docker.md", RunsAfter(NO_SERVICES)),
+    ("docs/routes.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),
     // These three use the service `web` of the page before.
     ("docs/standalone.md", RunsAfter(AS_IT_IS)),
@@ -74,6 +75,12 @@ const PAGES: &[(&str, Example)] = &[
         "docs/one-time-commands.md",
         DoesNotRun(
             "needs an application with migrations: `swarm::one_off` runs steps and commands",
+        ),
+    ),
+    (
+        "docs/releases.md",
+        DoesNotRun(
+            "needs a version that fails, and traffic: `updates::releases` runs its commands",
         ),
     ),
     (

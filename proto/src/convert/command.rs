@@ -267,6 +267,7 @@ impl From<&Command> for v1::Command {
                 reason: reason.clone(),
             }),
             Command::StepJob(step) => Kind::StepJob(step.into()),
+            Command::StepRelease(step) => Kind::StepRelease(step.as_ref().into()),
             Command::EndWait { id, expected } => Kind::EndWait(v1::EndWait {
                 id: id.to_string(),
                 expected: expected.0,
@@ -474,6 +475,7 @@ impl TryFrom<Kind> for Command {
                 reason: m.reason,
             },
             Kind::StepJob(m) => Self::StepJob(m.try_into()?),
+            Kind::StepRelease(m) => Self::StepRelease(Box::new(m.try_into()?)),
             Kind::EndWait(m) => Self::EndWait {
                 id: service(&m.id)?,
                 expected: Version(m.expected),

@@ -40,6 +40,7 @@ record!(ServiceSpec {
     ports,
     lb,
     update,
+    release,
     rollback,
     depends_on,
     pre_start,

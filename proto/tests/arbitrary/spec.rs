@@ -190,7 +190,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
         (service_mode(), lifecycle::autoscale(), group::<Triggers>()),
         task_spec(),
         (vec(port_spec(), 0..3), vec(dependency(), 0..3), one_offs()),
-        group::<LbConfig>(),
+        (group::<LbConfig>(), group::<ReleaseConfig>()),
         group::<UpdateConfig>(),
         group::<UpdateConfig>(),
     )
@@ -201,7 +201,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                 (mode, autoscale, triggers),
                 task,
                 (ports, depends_on, (pre_start, one_off)),
-                lb,
+                (lb, release),
                 update,
                 rollback,
             )| {
@@ -214,6 +214,7 @@ pub(super) fn service_spec() -> impl Strategy<Value = ServiceSpec> {
                     ports,
                     lb,
                     update,
+                    release,
                     rollback,
                     depends_on,
                     pre_start,
@@ -293,9 +294,10 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
         any::<u32>(),
         any::<u32>(),
         option::of(task_id()),
+        option::of(super::release::release()),
     )
         .prop_map(
-            |(state, started_at, completed_at, message, slots, failures, failed_task)| {
+            |(state, started_at, completed_at, message, slots, failures, failed_task, release)| {
                 UpdateStatus {
                     state,
                     started_at,
@@ -304,6 +306,7 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
                     slots,
                     failures,
                     failed_task,
+                    release,
                 }
             },
         )

@@ -37,11 +37,13 @@ fn tables_are_translated() {
         options: PortOptions {
             accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
             tls: None,
+            route: None,
         },
         endpoints: vec![endpoint(1, false), endpoint(2, true)],
     };
     let routed = RoutedTable {
         https: swarmlet_core::endpoints::Https::default(),
+        splits: Vec::new(),
         version: 7,
         is_confirmed: false,
         listeners: vec![
@@ -104,6 +106,7 @@ fn reports_sum_up_what_drains() {
             reason: "address in use".to_owned(),
         }],
         leaving: vec![leaving(80, 2, 2), leaving(81, 2, 2), leaving(80, 3, 1)],
+        splits: Vec::new(),
         extension: None,
     };
     let report = translate::report(&[summary(9)], u64::MAX);
