@@ -43,22 +43,26 @@ fn all_managers_killed_during_200_writes_lose_no_acknowledged_one() {
     let history = History::new("w");
     let (done, killed) = (AtomicUsize::new(0), AtomicBool::new(false));
     let hosts: Vec<_> = cluster.hosts.iter().collect();
-    thread::scope(|scope| {
+    let failed_before = thread::scope(|scope| {
         for number in 0..WRITES {
             let (history, done, killed) = (&history, &done, &killed);
             let host = hosts[number % 3];
             // One after the other, so that as many are under way whenever the managers die.
             scope.spawn(move || {
-                while !killed.load(Ordering::Relaxed)
-                    && history.write(host).unwrap().code == Some(0)
-                {
-                    done.fetch_add(1, Ordering::Relaxed);
+                // The commands inherit this. On equal terms, they would leave each manager 1 % of a processor.
+                rustix::process::setpriority_process(None, 19).unwrap();
+                // An election fails the writes that are under way, and must not end the load.
+                while !killed.load(Ordering::Relaxed) {
+                    if history.write(host).unwrap().code == Some(0) {
+                        done.fetch_add(1, Ordering::Relaxed);
+                    }
                 }
             });
         }
         let enough = wait_until(LATER, "enough acknowledged writes", || {
             Ok((done.load(Ordering::Relaxed) >= UNTIL).then_some(()))
         });
+        let (_, failed_before) = history.counts();
         for (host, supervisor, _) in &supervisors {
             host.signal(*supervisor, Signal::KILL).unwrap();
         }
@@ -67,8 +71,10 @@ fn all_managers_killed_during_200_writes_lose_no_acknowledged_one() {
         }
         killed.store(true, Ordering::Relaxed);
         enough.unwrap();
+        failed_before
     });
-    let (acknowledged, unknown) = history.counts();
+    let (acknowledged, failed) = history.counts();
+    let unknown = failed - failed_before;
     noted(
         "writes acknowledged, and interrupted by the kill",
         &format!("{acknowledged}, {unknown}"),
