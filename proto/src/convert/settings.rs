@@ -7,10 +7,14 @@ use crate::v1;
 
 mirrored!(UnhealthyAction { Restart, Eject });
 mirrored!(RestartCondition { Any, OnFailure, None });
+mirrored!(Concurrency { Forbid, Queue });
+mirrored!(MissedFires { One, Skip });
 mirrored!(LbPolicy { RoundRobin, LeastConn, SourceHash });
 mirrored!(EndpointMode { Vip, Dnsrr });
 mirrored!(FailureAction { Pause, Continue, Rollback });
 mirrored!(UpdateOrder { StopFirst, StartFirst });
+mirrored!(UpdateStrategy { Rolling, BlueGreen });
+mirrored!(Promotion { Auto, Manual });
 mirrored!(Strategy { Spread, Binpack });
 
 record!(ContainerSettings {;
@@ -67,6 +71,16 @@ record!(RestartPolicy {;
 });
 settings!(RestartPolicy);
 
+record!(Triggers {;
+    schedule = schedule,
+    timezone = timezone,
+    concurrency = concurrency,
+    missed_fires = missed_fires,
+    timeout = timeout_ns,
+    manual = manual
+});
+settings!(Triggers);
+
 record!(LbConfig {;
     policy = policy,
     prefer_local = prefer_local,
@@ -74,6 +88,16 @@ record!(LbConfig {;
     endpoint_mode = endpoint_mode
 });
 settings!(LbConfig);
+
+record!(ReleaseConfig {;
+    strategy = strategy,
+    canary = canary,
+    bake = bake_ns,
+    warm_up = warm_up_ns,
+    promote = promote,
+    test = test
+});
+settings!(ReleaseConfig);
 
 record!(UpdateConfig {;
     parallelism = parallelism,
@@ -104,4 +128,64 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[900, 12, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[900, 16, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[901, 3, 5, 2, 8, 1, 30, 3, 6]), // CheckTiming.host
+    (2, &[4, 5, 340, 1]), // Triggers.schedule
+    (2, &[4, 8, 340, 1]), // Triggers.schedule
+    (2, &[900, 12, 340, 1]), // Triggers.schedule
+    (2, &[900, 16, 340, 1]), // Triggers.schedule
+    (2, &[901, 3, 5, 2, 340, 1]), // Triggers.schedule
+    (2, &[4, 5, 340, 2]), // Triggers.timezone
+    (2, &[4, 8, 340, 2]), // Triggers.timezone
+    (2, &[900, 12, 340, 2]), // Triggers.timezone
+    (2, &[900, 16, 340, 2]), // Triggers.timezone
+    (2, &[901, 3, 5, 2, 340, 2]), // Triggers.timezone
+    (2, &[4, 5, 340, 3]), // Triggers.concurrency
+    (2, &[4, 8, 340, 3]), // Triggers.concurrency
+    (2, &[900, 12, 340, 3]), // Triggers.concurrency
+    (2, &[900, 16, 340, 3]), // Triggers.concurrency
+    (2, &[901, 3, 5, 2, 340, 3]), // Triggers.concurrency
+    (2, &[4, 5, 340, 4]), // Triggers.missed_fires
+    (2, &[4, 8, 340, 4]), // Triggers.missed_fires
+    (2, &[900, 12, 340, 4]), // Triggers.missed_fires
+    (2, &[900, 16, 340, 4]), // Triggers.missed_fires
+    (2, &[901, 3, 5, 2, 340, 4]), // Triggers.missed_fires
+    (2, &[4, 5, 340, 5]), // Triggers.timeout
+    (2, &[4, 8, 340, 5]), // Triggers.timeout
+    (2, &[900, 12, 340, 5]), // Triggers.timeout
+    (2, &[900, 16, 340, 5]), // Triggers.timeout
+    (2, &[901, 3, 5, 2, 340, 5]), // Triggers.timeout
+    (2, &[4, 5, 340, 6]), // Triggers.manual
+    (2, &[4, 8, 340, 6]), // Triggers.manual
+    (2, &[900, 12, 340, 6]), // Triggers.manual
+    (2, &[900, 16, 340, 6]), // Triggers.manual
+    (2, &[901, 3, 5, 2, 340, 6]), // Triggers.manual
+    (2, &[4, 5, 380, 1]), // ReleaseConfig.strategy
+    (2, &[4, 8, 380, 1]), // ReleaseConfig.strategy
+    (2, &[900, 12, 380, 1]), // ReleaseConfig.strategy
+    (2, &[900, 16, 380, 1]), // ReleaseConfig.strategy
+    (2, &[901, 3, 5, 2, 380, 1]), // ReleaseConfig.strategy
+    (2, &[4, 5, 380, 2]), // ReleaseConfig.canary
+    (2, &[4, 8, 380, 2]), // ReleaseConfig.canary
+    (2, &[900, 12, 380, 2]), // ReleaseConfig.canary
+    (2, &[900, 16, 380, 2]), // ReleaseConfig.canary
+    (2, &[901, 3, 5, 2, 380, 2]), // ReleaseConfig.canary
+    (2, &[4, 5, 380, 3]), // ReleaseConfig.bake
+    (2, &[4, 8, 380, 3]), // ReleaseConfig.bake
+    (2, &[900, 12, 380, 3]), // ReleaseConfig.bake
+    (2, &[900, 16, 380, 3]), // ReleaseConfig.bake
+    (2, &[901, 3, 5, 2, 380, 3]), // ReleaseConfig.bake
+    (2, &[4, 5, 380, 4]), // ReleaseConfig.warm_up
+    (2, &[4, 8, 380, 4]), // ReleaseConfig.warm_up
+    (2, &[900, 12, 380, 4]), // ReleaseConfig.warm_up
+    (2, &[900, 16, 380, 4]), // ReleaseConfig.warm_up
+    (2, &[901, 3, 5, 2, 380, 4]), // ReleaseConfig.warm_up
+    (2, &[4, 5, 380, 5]), // ReleaseConfig.promote
+    (2, &[4, 8, 380, 5]), // ReleaseConfig.promote
+    (2, &[900, 12, 380, 5]), // ReleaseConfig.promote
+    (2, &[900, 16, 380, 5]), // ReleaseConfig.promote
+    (2, &[901, 3, 5, 2, 380, 5]), // ReleaseConfig.promote
+    (2, &[4, 5, 380, 6]), // ReleaseConfig.test
+    (2, &[4, 8, 380, 6]), // ReleaseConfig.test
+    (2, &[900, 12, 380, 6]), // ReleaseConfig.test
+    (2, &[900, 16, 380, 6]), // ReleaseConfig.test
+    (2, &[901, 3, 5, 2, 380, 6]), // ReleaseConfig.test
 ];

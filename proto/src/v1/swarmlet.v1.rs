@@ -1141,6 +1141,21 @@ pub struct RestartPolicy {
     #[prost(uint64, optional, tag = "4")]
     pub window_ns: ::core::option::Option<u64>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Triggers {
+    #[prost(string, optional, tag = "1")]
+    pub schedule: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub timezone: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "Concurrency", optional, tag = "3")]
+    pub concurrency: ::core::option::Option<i32>,
+    #[prost(enumeration = "MissedFires", optional, tag = "4")]
+    pub missed_fires: ::core::option::Option<i32>,
+    #[prost(uint64, optional, tag = "5")]
+    pub timeout_ns: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "6")]
+    pub manual: ::core::option::Option<bool>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LbConfig {
     #[prost(enumeration = "LbPolicy", optional, tag = "1")]
@@ -1151,6 +1166,21 @@ pub struct LbConfig {
     pub drain_timeout_ns: ::core::option::Option<u64>,
     #[prost(enumeration = "EndpointMode", optional, tag = "400")]
     pub endpoint_mode: ::core::option::Option<i32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseConfig {
+    #[prost(enumeration = "UpdateStrategy", optional, tag = "1")]
+    pub strategy: ::core::option::Option<i32>,
+    #[prost(uint32, optional, tag = "2")]
+    pub canary: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "3")]
+    pub bake_ns: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub warm_up_ns: ::core::option::Option<u64>,
+    #[prost(enumeration = "Promotion", optional, tag = "5")]
+    pub promote: ::core::option::Option<i32>,
+    #[prost(string, optional, tag = "6")]
+    pub test: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateConfig {
@@ -1230,6 +1260,64 @@ impl RestartCondition {
             "RESTART_CONDITION_ANY" => Some(Self::Any),
             "RESTART_CONDITION_ON_FAILURE" => Some(Self::OnFailure),
             "RESTART_CONDITION_NONE" => Some(Self::None),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Concurrency {
+    Unspecified = 0,
+    Forbid = 1,
+    Queue = 2,
+}
+impl Concurrency {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CONCURRENCY_UNSPECIFIED",
+            Self::Forbid => "CONCURRENCY_FORBID",
+            Self::Queue => "CONCURRENCY_QUEUE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONCURRENCY_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONCURRENCY_FORBID" => Some(Self::Forbid),
+            "CONCURRENCY_QUEUE" => Some(Self::Queue),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MissedFires {
+    Unspecified = 0,
+    One = 1,
+    Skip = 2,
+}
+impl MissedFires {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MISSED_FIRES_UNSPECIFIED",
+            Self::One => "MISSED_FIRES_ONE",
+            Self::Skip => "MISSED_FIRES_SKIP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MISSED_FIRES_UNSPECIFIED" => Some(Self::Unspecified),
+            "MISSED_FIRES_ONE" => Some(Self::One),
+            "MISSED_FIRES_SKIP" => Some(Self::Skip),
             _ => None,
         }
     }
@@ -1352,6 +1440,64 @@ impl UpdateOrder {
             "UPDATE_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
             "UPDATE_ORDER_STOP_FIRST" => Some(Self::StopFirst),
             "UPDATE_ORDER_START_FIRST" => Some(Self::StartFirst),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum UpdateStrategy {
+    Unspecified = 0,
+    Rolling = 1,
+    BlueGreen = 2,
+}
+impl UpdateStrategy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "UPDATE_STRATEGY_UNSPECIFIED",
+            Self::Rolling => "UPDATE_STRATEGY_ROLLING",
+            Self::BlueGreen => "UPDATE_STRATEGY_BLUE_GREEN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UPDATE_STRATEGY_UNSPECIFIED" => Some(Self::Unspecified),
+            "UPDATE_STRATEGY_ROLLING" => Some(Self::Rolling),
+            "UPDATE_STRATEGY_BLUE_GREEN" => Some(Self::BlueGreen),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Promotion {
+    Unspecified = 0,
+    Auto = 1,
+    Manual = 2,
+}
+impl Promotion {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PROMOTION_UNSPECIFIED",
+            Self::Auto => "PROMOTION_AUTO",
+            Self::Manual => "PROMOTION_MANUAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PROMOTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "PROMOTION_AUTO" => Some(Self::Auto),
+            "PROMOTION_MANUAL" => Some(Self::Manual),
             _ => None,
         }
     }
@@ -1544,6 +1690,131 @@ pub struct EngineKeys {
     #[prost(string, repeated, tag = "8")]
     pub ulimits: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// What the triggers of a job have caused so far.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JobRuns {
+    #[prost(uint64, tag = "1")]
+    pub handled_ms: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub queued_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "3")]
+    pub requested: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub history: ::prost::alloc::vec::Vec<JobRun>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobRun {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// Absent if a user has started the run.
+    #[prost(uint64, optional, tag = "3")]
+    pub due_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub started_at_ms: u64,
+    #[prost(uint64, optional, tag = "5")]
+    pub ended_at_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "JobOutcome", tag = "6")]
+    pub outcome: i32,
+    #[prost(string, tag = "7")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "8")]
+    pub skipped: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobStep {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expected: u64,
+    #[prost(enumeration = "JobAction", tag = "3")]
+    pub action: i32,
+    #[prost(uint64, optional, tag = "4")]
+    pub due_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "5")]
+    pub until_ms: u64,
+    #[prost(enumeration = "JobOutcome", tag = "6")]
+    pub outcome: i32,
+    #[prost(string, tag = "7")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JobOutcome {
+    Unspecified = 0,
+    Running = 1,
+    Succeeded = 2,
+    Failed = 3,
+    TimedOut = 4,
+    Interrupted = 5,
+    Missed = 6,
+}
+impl JobOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOB_OUTCOME_UNSPECIFIED",
+            Self::Running => "JOB_OUTCOME_RUNNING",
+            Self::Succeeded => "JOB_OUTCOME_SUCCEEDED",
+            Self::Failed => "JOB_OUTCOME_FAILED",
+            Self::TimedOut => "JOB_OUTCOME_TIMED_OUT",
+            Self::Interrupted => "JOB_OUTCOME_INTERRUPTED",
+            Self::Missed => "JOB_OUTCOME_MISSED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOB_OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOB_OUTCOME_RUNNING" => Some(Self::Running),
+            "JOB_OUTCOME_SUCCEEDED" => Some(Self::Succeeded),
+            "JOB_OUTCOME_FAILED" => Some(Self::Failed),
+            "JOB_OUTCOME_TIMED_OUT" => Some(Self::TimedOut),
+            "JOB_OUTCOME_INTERRUPTED" => Some(Self::Interrupted),
+            "JOB_OUTCOME_MISSED" => Some(Self::Missed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JobAction {
+    Unspecified = 0,
+    Start = 1,
+    Queue = 2,
+    Skip = 3,
+    End = 4,
+}
+impl JobAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOB_ACTION_UNSPECIFIED",
+            Self::Start => "JOB_ACTION_START",
+            Self::Queue => "JOB_ACTION_QUEUE",
+            Self::Skip => "JOB_ACTION_SKIP",
+            Self::End => "JOB_ACTION_END",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOB_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOB_ACTION_START" => Some(Self::Start),
+            "JOB_ACTION_QUEUE" => Some(Self::Queue),
+            "JOB_ACTION_SKIP" => Some(Self::Skip),
+            "JOB_ACTION_END" => Some(Self::End),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogQuery {
     /// Whether to continue with new lines.
@@ -1619,6 +1890,9 @@ pub struct LogSource {
     pub hostname: ::prost::alloc::string::String,
     #[prost(uint32, tag = "6")]
     pub slot: u32,
+    /// For a sidecar, the task that it belongs to; `task_id` then only tells its lines apart. Otherwise empty.
+    #[prost(string, tag = "300")]
+    pub main_task_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogLines {
@@ -2264,6 +2538,805 @@ pub mod logs_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateOneOffRequest {
+    /// Identifier, prefix of an identifier, or name of the service.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub command: ::core::option::Option<OneOffCommand>,
+    /// Whether the client sends standard input.
+    #[prost(bool, tag = "3")]
+    pub input: bool,
+    /// Whether the command gets a terminal.
+    #[prost(bool, tag = "4")]
+    pub terminal: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateOneOffResponse {
+    /// The identifier and the name of the job.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+/// Marks a job that runs one command for another service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OneOff {
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// The number of a `pre_start` step, from 1. Absent: `swarmlet run`.
+    #[prost(uint32, optional, tag = "3")]
+    pub step: ::core::option::Option<u32>,
+}
+/// How a one-off container differs from the container of its service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OneOffCommand {
+    #[prost(string, optional, tag = "1")]
+    pub image: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub entrypoint: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub args: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub env: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "5")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub workdir: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "7")]
+    pub privileged: ::core::option::Option<bool>,
+}
+/// Generated client implementations.
+pub mod one_offs_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Commands that run once with the settings of a service. The leader answers.
+    #[derive(Debug, Clone)]
+    pub struct OneOffsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl OneOffsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> OneOffsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OneOffsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OneOffsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates the job of `swarmlet run`. Its container starts once a client has sent `attach` to `Exec.Run`. Without a
+        /// client, the job is removed and runs nothing.
+        pub async fn create_one_off(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateOneOffRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateOneOffResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.OneOffs/CreateOneOff",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.OneOffs", "CreateOneOff"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod one_offs_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OneOffsServer.
+    #[async_trait]
+    pub trait OneOffs: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates the job of `swarmlet run`. Its container starts once a client has sent `attach` to `Exec.Run`. Without a
+        /// client, the job is removed and runs nothing.
+        async fn create_one_off(
+            &self,
+            request: tonic::Request<super::CreateOneOffRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateOneOffResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Commands that run once with the settings of a service. The leader answers.
+    #[derive(Debug)]
+    pub struct OneOffsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OneOffsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OneOffsServer<T>
+    where
+        T: OneOffs,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.OneOffs/CreateOneOff" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateOneOffSvc<T: OneOffs>(pub Arc<T>);
+                    impl<
+                        T: OneOffs,
+                    > tonic::server::UnaryService<super::CreateOneOffRequest>
+                    for CreateOneOffSvc<T> {
+                        type Response = super::CreateOneOffResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateOneOffRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OneOffs>::create_one_off(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateOneOffSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OneOffsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.OneOffs";
+    impl<T> tonic::server::NamedService for OneOffsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteServiceRequest {
+    /// Id, beginning of an id, or name.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteServiceResponse {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Release {
+    #[prost(enumeration = "ReleasePhase", tag = "1")]
+    pub phase: i32,
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    #[prost(uint32, tag = "3")]
+    pub percent: u32,
+    #[prost(uint64, tag = "4")]
+    pub stable: u64,
+    #[prost(uint64, tag = "5")]
+    pub round: u64,
+    #[prost(bool, tag = "6")]
+    pub is_warm: bool,
+    #[prost(message, optional, tag = "7")]
+    pub counts: ::core::option::Option<ReleaseCounts>,
+    #[prost(uint64, tag = "8")]
+    pub counted_at_ms: u64,
+    #[prost(message, optional, tag = "9")]
+    pub before: ::core::option::Option<Served>,
+    #[prost(uint32, tag = "10")]
+    pub new_restarts: u32,
+    #[prost(uint32, tag = "11")]
+    pub old_restarts: u32,
+    #[prost(string, tag = "12")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseCounts {
+    #[prost(message, optional, tag = "1")]
+    pub new: ::core::option::Option<Served>,
+    #[prost(message, optional, tag = "2")]
+    pub old: ::core::option::Option<Served>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Served {
+    #[prost(uint64, tag = "1")]
+    pub requests: u64,
+    #[prost(uint64, tag = "2")]
+    pub errors: u64,
+    #[prost(uint64, tag = "3")]
+    pub timed: u64,
+    #[prost(uint64, repeated, tag = "4")]
+    pub slower: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseStep {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expected: u64,
+    #[prost(enumeration = "ReleasePhase", tag = "3")]
+    pub phase: i32,
+    #[prost(uint32, tag = "4")]
+    pub percent: u32,
+    #[prost(bool, tag = "5")]
+    pub is_warm: bool,
+    #[prost(message, optional, tag = "6")]
+    pub counts: ::core::option::Option<ReleaseCounts>,
+    #[prost(string, tag = "7")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Part of the routing table.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Split {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    #[prost(uint32, tag = "3")]
+    pub percent: u32,
+    #[prost(bool, tag = "4")]
+    pub is_timed: bool,
+    #[prost(string, repeated, tag = "5")]
+    pub new_task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub old_task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What the balancers of one node have counted since a round began.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Counted {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<ReleaseCounts>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReleasePhase {
+    Unspecified = 0,
+    Starting = 1,
+    Offered = 2,
+    Baking = 3,
+    Checking = 4,
+    Promoted = 5,
+    Withdrawn = 6,
+}
+impl ReleasePhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RELEASE_PHASE_UNSPECIFIED",
+            Self::Starting => "RELEASE_PHASE_STARTING",
+            Self::Offered => "RELEASE_PHASE_OFFERED",
+            Self::Baking => "RELEASE_PHASE_BAKING",
+            Self::Checking => "RELEASE_PHASE_CHECKING",
+            Self::Promoted => "RELEASE_PHASE_PROMOTED",
+            Self::Withdrawn => "RELEASE_PHASE_WITHDRAWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELEASE_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RELEASE_PHASE_STARTING" => Some(Self::Starting),
+            "RELEASE_PHASE_OFFERED" => Some(Self::Offered),
+            "RELEASE_PHASE_BAKING" => Some(Self::Baking),
+            "RELEASE_PHASE_CHECKING" => Some(Self::Checking),
+            "RELEASE_PHASE_PROMOTED" => Some(Self::Promoted),
+            "RELEASE_PHASE_WITHDRAWN" => Some(Self::Withdrawn),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod releases_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Canary and blue-green updates. The leader answers. Callers: managers.
+    #[derive(Debug, Clone)]
+    pub struct ReleasesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ReleasesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ReleasesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ReleasesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ReleasesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lets the update of a service go on. A repeated request changes nothing.
+        pub async fn promote_service(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteServiceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Releases/PromoteService",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Releases", "PromoteService"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod releases_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ReleasesServer.
+    #[async_trait]
+    pub trait Releases: std::marker::Send + std::marker::Sync + 'static {
+        /// Lets the update of a service go on. A repeated request changes nothing.
+        async fn promote_service(
+            &self,
+            request: tonic::Request<super::PromoteServiceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteServiceResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Canary and blue-green updates. The leader answers. Callers: managers.
+    #[derive(Debug)]
+    pub struct ReleasesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ReleasesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ReleasesServer<T>
+    where
+        T: Releases,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarmlet.v1.Releases/PromoteService" => {
+                    #[allow(non_camel_case_types)]
+                    struct PromoteServiceSvc<T: Releases>(pub Arc<T>);
+                    impl<
+                        T: Releases,
+                    > tonic::server::UnaryService<super::PromoteServiceRequest>
+                    for PromoteServiceSvc<T> {
+                        type Response = super::PromoteServiceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteServiceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Releases>::promote_service(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PromoteServiceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ReleasesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarmlet.v1.Releases";
+    impl<T> tonic::server::NamedService for ReleasesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Node {
     #[prost(string, tag = "1")]
@@ -2403,6 +3476,23 @@ pub struct PortSpec {
     /// Present if the balancer ends TLS.
     #[prost(message, optional, tag = "13")]
     pub tls: ::core::option::Option<PortTls>,
+    /// Present if the balancer chooses the service by the host name or the path of each request.
+    #[prost(message, optional, tag = "360")]
+    pub route: ::core::option::Option<PortRoute>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PortRoute {
+    /// Only without TLS. Empty: all hosts.
+    #[prost(string, repeated, tag = "1")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A prefix. Empty: all paths.
+    #[prost(string, tag = "2")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub strip_path: bool,
+    /// In CIDR notation.
+    #[prost(string, repeated, tag = "4")]
+    pub trust_proxy: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PortTls {
@@ -2441,6 +3531,9 @@ pub struct Service {
     pub update_status: ::core::option::Option<UpdateStatus>,
     #[prost(message, optional, tag = "25")]
     pub rebalance: ::core::option::Option<Rebalance>,
+    /// Absent unless the service is a job with triggers.
+    #[prost(message, optional, tag = "340")]
+    pub runs: ::core::option::Option<JobRuns>,
     #[prost(message, repeated, tag = "400")]
     pub addresses: ::prost::alloc::vec::Vec<ServiceAddress>,
     #[prost(bool, tag = "401")]
@@ -2464,6 +3557,8 @@ pub struct ServiceSpec {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(message, optional, tag = "340")]
+    pub triggers: ::core::option::Option<Triggers>,
     #[prost(message, optional, tag = "8")]
     pub task: ::core::option::Option<TaskSpec>,
     #[prost(message, repeated, tag = "9")]
@@ -2472,10 +3567,17 @@ pub struct ServiceSpec {
     pub lb: ::core::option::Option<LbConfig>,
     #[prost(message, optional, tag = "12")]
     pub update: ::core::option::Option<UpdateConfig>,
+    #[prost(message, optional, tag = "380")]
+    pub release: ::core::option::Option<ReleaseConfig>,
     #[prost(message, optional, tag = "13")]
     pub rollback: ::core::option::Option<UpdateConfig>,
     #[prost(message, repeated, tag = "14")]
     pub depends_on: ::prost::alloc::vec::Vec<Dependency>,
+    #[prost(message, repeated, tag = "320")]
+    pub pre_start: ::prost::alloc::vec::Vec<OneOffCommand>,
+    /// Only the leader sets it.
+    #[prost(message, optional, tag = "321")]
+    pub one_off: ::core::option::Option<OneOff>,
     #[prost(message, optional, tag = "800")]
     pub autoscale: ::core::option::Option<Autoscale>,
     /// Only the Docker API reads it.
@@ -2536,6 +3638,8 @@ pub struct UpdateStatus {
     pub failures: u32,
     #[prost(string, optional, tag = "7")]
     pub failed_task_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "380")]
+    pub release: ::core::option::Option<Release>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Replicated {
@@ -2627,6 +3731,9 @@ pub struct ContainerSpec {
     /// Absent: the agent runs no check.
     #[prost(message, optional, tag = "30")]
     pub check: ::core::option::Option<Check>,
+    /// Present for each container of a task but the first.
+    #[prost(message, optional, tag = "300")]
+    pub sidecar: ::core::option::Option<Sidecar>,
     /// The platforms that the image supports, according to its registry. Empty: unknown.
     #[prost(message, repeated, tag = "340")]
     pub platforms: ::prost::alloc::vec::Vec<Platform>,
@@ -2640,6 +3747,22 @@ pub struct ContainerSpec {
     pub configs: ::prost::alloc::vec::Vec<FileReference>,
     #[prost(message, repeated, tag = "210")]
     pub local: ::prost::alloc::vec::Vec<LocalPath>,
+}
+/// What a container needs to run next to the main container of a task, in its network.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Sidecar {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub resources: ::core::option::Option<ResourceRequirements>,
+    #[prost(message, optional, tag = "3")]
+    pub log_driver: ::core::option::Option<LogDriver>,
+    /// The earlier containers of the task that it waits for.
+    #[prost(message, repeated, tag = "4")]
+    pub after: ::prost::alloc::vec::Vec<Dependency>,
+    /// Whether the task continues after this container has ended with exit code 0.
+    #[prost(bool, tag = "5")]
+    pub may_complete: bool,
 }
 /// The blobs of an image that the cluster stores, each as `sha256:` and 64 digits.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2856,7 +3979,7 @@ pub struct TaskStatus {
     #[prost(message, repeated, tag = "6")]
     pub ports: ::prost::alloc::vec::Vec<TaskPort>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ContainerStatus {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
@@ -2885,6 +4008,20 @@ pub struct ContainerStatus {
     /// When the node last noticed that a process was killed for lack of memory.
     #[prost(uint64, optional, tag = "7")]
     pub memory_kill_ms: ::core::option::Option<u64>,
+    /// The other containers of its task that have started.
+    #[prost(message, repeated, tag = "300")]
+    pub sidecars: ::prost::alloc::vec::Vec<SidecarStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SidecarStatus {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub pid: u32,
+    #[prost(int32, optional, tag = "4")]
+    pub exit_code: ::core::option::Option<i32>,
 }
 /// The result of a node's connects to the targets of a task's published TCP ports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3154,6 +4291,8 @@ pub struct EndpointTable {
     pub networks: ::prost::alloc::vec::Vec<NetworkTable>,
     #[prost(message, optional, tag = "700")]
     pub https: ::core::option::Option<Https>,
+    #[prost(message, repeated, tag = "380")]
+    pub splits: ::prost::alloc::vec::Vec<Split>,
 }
 /// Where a node accepts connections between containers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3276,6 +4415,8 @@ pub struct Listener {
     pub listen_address: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "13")]
     pub tls: ::core::option::Option<PortTls>,
+    #[prost(message, optional, tag = "360")]
+    pub route: ::core::option::Option<PortRoute>,
     /// Whether clients wait while no endpoint accepts them.
     #[prost(bool, tag = "14")]
     pub expects_endpoint: bool,
@@ -5356,7 +6497,7 @@ pub mod builds_server {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct ExecInput {
-    #[prost(oneof = "exec_input::Kind", tags = "1, 2, 3, 4, 130, 131, 132, 133")]
+    #[prost(oneof = "exec_input::Kind", tags = "1, 2, 3, 4, 130, 131, 132, 133, 320")]
     pub kind: ::core::option::Option<exec_input::Kind>,
 }
 /// Nested message and enum types in `ExecInput`.
@@ -5386,8 +6527,23 @@ pub mod exec_input {
         Download(::prost::alloc::string::String),
         #[prost(message, tag = "133")]
         Upload(super::CopyUpload),
+        /// The first message of `swarmlet run`, in place of `start`.
+        #[prost(message, tag = "320")]
+        Attach(super::ExecAttach),
     }
 }
+/// Connects the client with the main process of a task of `OneOffs.CreateOneOff`. The container starts only for a
+/// client, and is stopped when the client disconnects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecAttach {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    /// Time between the stop signal and the kill. The manager sets it.
+    #[prost(uint64, tag = "2")]
+    pub grace_ns: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecAttached {}
 /// Announces a tar archive for the container.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyUpload {
@@ -5448,7 +6604,7 @@ pub struct ExecInputEnd {}
 /// From the command to the client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecOutput {
-    #[prost(oneof = "exec_output::Kind", tags = "1, 2, 3, 4, 5, 6, 130")]
+    #[prost(oneof = "exec_output::Kind", tags = "1, 2, 3, 4, 5, 6, 130, 320")]
     pub kind: ::core::option::Option<exec_output::Kind>,
 }
 /// Nested message and enum types in `ExecOutput`.
@@ -5473,6 +6629,9 @@ pub mod exec_output {
         Failure(::prost::alloc::string::String),
         #[prost(message, tag = "130")]
         Path(super::CopyPath),
+        /// The container of `attach` has started.
+        #[prost(message, tag = "320")]
+        Attached(super::ExecAttached),
     }
 }
 /// Where the command runs.
@@ -6252,6 +7411,9 @@ pub struct TableReport {
     /// Published ports that the node cannot serve.
     #[prost(message, repeated, tag = "3")]
     pub port_problems: ::prost::alloc::vec::Vec<PortProblem>,
+    /// One entry for each canary or blue-green update.
+    #[prost(message, repeated, tag = "380")]
+    pub counted: ::prost::alloc::vec::Vec<Counted>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainingEndpoint {
@@ -8632,6 +9794,8 @@ pub struct Progress {
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "7")]
     pub rolling_back: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "380")]
+    pub release: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "8")]
     pub by_node: bool,
     #[prost(string, optional, tag = "9")]
@@ -9298,7 +10462,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 340, 380, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -9393,6 +10557,10 @@ pub mod command {
         SetUpdateStatus(super::SetUpdateStatus),
         #[prost(message, tag = "26")]
         EndWait(super::EndWait),
+        #[prost(message, tag = "340")]
+        StepJob(super::JobStep),
+        #[prost(message, tag = "380")]
+        StepRelease(super::ReleaseStep),
         #[prost(message, tag = "803")]
         Autoscale(super::AutoscaleService),
         #[prost(message, tag = "900")]
@@ -11023,6 +12191,8 @@ pub struct ServiceSettings {
     pub reservations: ::core::option::Option<ResourceSettings>,
     #[prost(message, optional, tag = "9")]
     pub restart: ::core::option::Option<RestartPolicy>,
+    #[prost(message, optional, tag = "340")]
+    pub triggers: ::core::option::Option<Triggers>,
     #[prost(uint32, optional, tag = "10")]
     pub max_replicas: ::core::option::Option<u32>,
     #[prost(enumeration = "Strategy", optional, tag = "11")]
