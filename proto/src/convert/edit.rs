@@ -68,6 +68,7 @@ record!(ServiceSettings {
     no_check,
     lb,
     update,
+    release,
     rollback
 });
 record!(ResourceSettings {
