@@ -12222,6 +12222,8 @@ pub struct ServiceSettings {
     pub lb: ::core::option::Option<LbConfig>,
     #[prost(message, optional, tag = "22")]
     pub update: ::core::option::Option<UpdateConfig>,
+    #[prost(message, optional, tag = "380")]
+    pub release: ::core::option::Option<ReleaseConfig>,
     #[prost(message, optional, tag = "23")]
     pub rollback: ::core::option::Option<UpdateConfig>,
     #[prost(message, optional, tag = "800")]
