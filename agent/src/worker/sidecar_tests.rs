@@ -142,7 +142,7 @@ async fn an_unhealthy_sidecar_is_named() {
 async fn a_sidecar_waits_for_health_across_a_restart_of_the_daemon() {
     let runtime = FakeRuntime::new();
     runtime.start_with(Health::Starting);
-    let mut setup = worker(&runtime);
+    let setup = worker(&runtime);
     let tasks = [with_proxy(after_health)];
     setup.assign(&tasks).await;
     tokio::time::sleep(RELIST * 3).await;

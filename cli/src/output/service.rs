@@ -387,6 +387,12 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
         let names = [&[attachment.network.clone()][..], &attachment.aliases].concat();
         line("Network:", &names.join(", "));
     }
+    port_lines(spec, &mut line);
+    text
+}
+
+/// Passes the name and value of each line about the published ports to `line`.
+fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
     if !spec.ports.is_empty() {
         line("Ports:", "");
     }
@@ -430,5 +436,4 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
         };
         line("Balancing:", &format!("{}{local}", spec.lb.policy()));
     }
-    text
 }

@@ -155,7 +155,7 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         text()
             .prop_map(|name| Command::RemoveVolume { name })
             .boxed(),
-        super::release::step()
+        release::step()
             .prop_map(|step| Command::StepRelease(Box::new(step)))
             .boxed(),
         notifier::notifier()

@@ -234,7 +234,7 @@ fn origins() -> impl Strategy<Value = Origins> {
 }
 
 fn one_offs() -> BoxedStrategy<(Vec<OneOffCommand>, Option<OneOff>)> {
-    let (words, word) = (|| vec(text(), 0..3), || proptest::option::of(text()));
+    let (words, word) = (|| vec(text(), 0..3), || option::of(text()));
     let texts = ((words(), words(), words()), (word(), word(), word()));
     let command = (texts, any::<Option<bool>>()).prop_map(
         |(((entrypoint, args, env), (image, user, workdir)), privileged)| OneOffCommand {
@@ -252,7 +252,7 @@ fn one_offs() -> BoxedStrategy<(Vec<OneOffCommand>, Option<OneOff>)> {
         version: Version(version),
         step,
     });
-    (vec(command, 0..3), proptest::option::of(mark)).boxed()
+    (vec(command, 0..3), option::of(mark)).boxed()
 }
 
 fn dependency() -> impl Strategy<Value = Dependency> {
@@ -294,7 +294,7 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
         any::<u32>(),
         any::<u32>(),
         option::of(task_id()),
-        option::of(super::release::release()),
+        option::of(release::release()),
     )
         .prop_map(
             |(state, started_at, completed_at, message, slots, failures, failed_task, release)| {

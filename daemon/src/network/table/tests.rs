@@ -69,6 +69,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         https: endpoints::Https::default(),
         version: Version(7),
         listeners: Vec::new(),
+        splits: Vec::new(),
         relays: vec![relay(1, "10.0.0.1:2374"), relay(2, "10.0.0.2:2374")],
         networks: vec![NetworkTable {
             id: network(),
