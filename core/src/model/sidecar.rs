@@ -70,6 +70,15 @@ impl TaskSpec {
         periods.fold(Duration::ZERO, Duration::saturating_add)
     }
 
+    /// Its container with the role of `other`: the main one, or the sidecar of that name. Positions differ between
+    /// versions.
+    #[must_use]
+    pub fn counterpart(&self, other: &ContainerSpec) -> Option<&ContainerSpec> {
+        let name = other.sidecar.as_ref().map(|it| &it.name);
+        let mut all = self.containers.iter();
+        all.find(|one| one.sidecar.as_ref().map(|it| &it.name) == name)
+    }
+
     /// The specification of a task that runs only this one of the containers.
     #[must_use]
     pub fn only(&self, container: &ContainerSpec) -> Self {

@@ -3,7 +3,7 @@ use crate::command::Command;
 use crate::difference::between;
 use crate::logs::{Labelled, Target, plan};
 use crate::model::{ContainerStatus, Mount, MountKind, MountOptions, TaskState, TaskStatus};
-use crate::testing::{World, ingress, observed, service_id, spec};
+use crate::testing::{World, ingress, observed, service_id, spec, volume};
 
 fn sidecar(name: &str) -> ContainerSpec {
     ContainerSpec {
@@ -165,6 +165,38 @@ fn a_change_of_a_sidecar_replaces_the_task_and_is_named() {
         |it| it.task.containers.truncate(1),
         &["sidecar: proxy -> (none)"],
     );
+}
+
+#[test]
+fn credentials_follow_a_sidecar_to_another_position() {
+    let auth = Some(crate::model::RegistryAuth("new".to_owned()));
+    let (mut old, mut new) = (app(1), app(1));
+    new.task.containers[1].registry_auth.clone_from(&auth);
+    new.task.containers.insert(1, sidecar("agent"));
+    old.task.renew_credentials(&new.task);
+    assert_eq!(old.task.containers[1].registry_auth, auth);
+}
+
+#[test]
+fn a_step_creates_a_new_volume_next_to_that_of_a_sidecar() {
+    let mut world = World::new(2);
+    let mut spec = app(1);
+    spec.task.containers[1].mounts = vec![volume("cache")];
+    world.create(1, spec);
+    world.settle();
+    world.run_all();
+    let home = world.members().remove(0).node;
+    world.update(1, |spec| {
+        spec.task.containers[0].mounts = vec![volume("uploads")];
+        spec.pre_start = vec![crate::model::OneOffCommand {
+            args: vec!["migrate".to_owned()],
+            ..Default::default()
+        }];
+    });
+    world.settle();
+    let mut tasks = world.state.tasks();
+    let step = tasks.find(|task| task.service != service_id(1)).unwrap();
+    assert_eq!((&step.node, step.spec.containers.len()), (&home, 1));
 }
 
 #[test]

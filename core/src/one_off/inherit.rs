@@ -64,6 +64,10 @@ pub(super) fn job(
         }),
         ..ServiceSpec::default()
     };
+    if let Some(node) = sidecar_home(state, parent, &spec) {
+        let constraints = &mut spec.task.placement.constraints;
+        constraints.extend(format!("node.id=={node}").parse::<Constraint>().ok());
+    }
     spec.lb.endpoint_mode = Some(EndpointMode::Dnsrr);
     if command.image.is_some() {
         crate::images::pin(state, None, &mut spec);
@@ -104,6 +108,17 @@ pub(super) fn home<'a>(state: &'a State, parent: &Service) -> Option<&'a NodeId>
         .filter(|(_, node)| node.is_ready() && node.spec.availability == Availability::Active)
         .min_by_key(|(task, _)| (!task.is_member(), !task.is_live(), task.slot))?;
     Some(&node.id)
+}
+
+/// The node of a sidecar's volume, if the job is the first user of the main container's volumes. The parent's tasks need
+/// all of them on one node.
+fn sidecar_home<'a>(state: &'a State, parent: &Service, job: &ServiceSpec) -> Option<&'a NodeId> {
+    let node = |name: &String| state.volume(name).map(|volume| &volume.node);
+    let own = job.shared_volumes(None);
+    if own.is_empty() || own.iter().any(|name| node(name).is_some()) {
+        return None;
+    }
+    parent.shared_volumes().iter().find_map(node)
 }
 
 /// Removes what belongs to a server: names, checks, and the labels by which proxies find containers.

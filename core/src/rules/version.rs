@@ -123,8 +123,11 @@ impl TaskSpec {
     /// Copies the registry credentials of a later specification, if it has some: the earlier ones may have
     /// expired.
     pub(crate) fn renew_credentials(&mut self, later: &Self) {
-        for (container, later) in self.containers.iter_mut().zip(&later.containers) {
-            if later.registry_auth.is_some() && container.shares_registry(later) {
+        for container in &mut self.containers {
+            if let Some(later) = later.counterpart(container)
+                && later.registry_auth.is_some()
+                && container.shares_registry(later)
+            {
                 container.registry_auth.clone_from(&later.registry_auth);
             }
         }

@@ -99,8 +99,11 @@ pub(super) fn validated(
 /// specification, changes it and sends it back cannot include them. If the new image is in another registry, the
 /// credentials are dropped, because the owner of that registry would receive them.
 pub(super) fn keep_credentials(old: &ServiceSpec, new: &mut ServiceSpec) {
-    for (old, new) in old.task.containers.iter().zip(&mut new.task.containers) {
-        if new.registry_auth.is_none() && new.shares_registry(old) {
+    for new in &mut new.task.containers {
+        if let Some(old) = old.task.counterpart(new)
+            && new.registry_auth.is_none()
+            && new.shares_registry(old)
+        {
             new.registry_auth.clone_from(&old.registry_auth);
         }
     }

@@ -19,11 +19,15 @@ pub(super) fn warnings(stack: &Stack, existing: &BTreeMap<String, Service>) -> V
     let mounted: BTreeSet<String> = mounts.flatten().map(|mount| mount.source).collect();
     let mut warnings = Vec::new();
     for service in &stack.services {
-        let name = &service.spec.name;
-        let old = existing.get(name).and_then(|old| old.spec.task.container());
-        if let (Some(old), Some(new)) = (old, service.spec.task.container()) {
+        let spec = &service.spec;
+        let Some(before) = existing.get(&spec.name).map(|old| &old.spec) else {
+            continue;
+        };
+        for (name, old) in before.container_names().zip(&before.task.containers) {
             warnings.extend(detached(name, old, &mounted));
-            warnings.extend(removed(name, old, new));
+            let mut all = spec.container_names().zip(&spec.task.containers);
+            let new = all.find(|(other, _)| *other == name);
+            warnings.extend(new.and_then(|(_, new)| removed(name, old, new)));
         }
     }
     warnings
