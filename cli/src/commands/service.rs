@@ -18,7 +18,9 @@ use crate::args::{
     ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
 };
 use crate::client::{Client, call};
-use crate::output::{Style, autoscaling, list, pretty_service, print, service_rows, services_json};
+use crate::output::{
+    Style, autoscaling, pretty_service, print, service_list, service_rows, services_json,
+};
 use crate::progress::{self, Awaited};
 
 /// Runs a `service` command.
@@ -58,7 +60,7 @@ pub(super) async fn ls(args: &ServiceLsArgs, client: &Client) -> Result<()> {
     let nodes: Vec<_> = client.nodes_by_id().await?.into_values().collect();
     let rows = service_rows(&services, &tasks, &nodes, now());
     let style = Style::of(&args.printed);
-    print(&list(&rows, style)?)?;
+    print(&service_list(&rows, style)?)?;
     if style == Style::Table {
         for note in rows.iter().flat_map(|row| row.notes()) {
             eprintln!("{note}");

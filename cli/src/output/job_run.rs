@@ -3,6 +3,7 @@
 use serde::Serialize;
 use swarmlet_core::model::settings::Value;
 use swarmlet_core::model::{JobRun, Service, ServiceSpec, Task, TaskId, Timestamp};
+use swarmlet_core::triggers::next_run;
 
 use super::{Row, ago};
 
@@ -71,13 +72,28 @@ pub(crate) fn next_runs(spec: &ServiceSpec, now: Timestamp) -> Option<String> {
     Some(match spec.calendar() {
         _ if !spec.is_triggered() => return None,
         _ if spec.is_suspended() => format!("job {name} does not run while it is scaled to zero"),
-        None => format!("job {name} runs on request: `swarmlet service update --force {name}`"),
+        None => format!("job {name} runs on request: `swarmlet run {name}`"),
         Some(calendar) => {
             let times = calendar.times(now).take(NEXT_TIMES);
             let times: Vec<String> = times.map(|at| spec.triggers.local_time(at)).collect();
             format!("next runs of job {name}: {}", times.join(", "))
         }
     })
+}
+
+/// The cells LAST RESULT and NEXT RUN of `service ls`; `None` for a service without triggers.
+pub(super) fn last_and_next(service: &Service, now: Timestamp) -> Option<[String; 2]> {
+    let spec = Some(&service.spec).filter(|spec| spec.is_triggered())?;
+    let last = service.runs.last_result().map(|run| {
+        let age = ago(now.since(run.ended_at.unwrap_or(run.started_at)));
+        format!("{} {} ago", run.outcome, age.to_lowercase())
+    });
+    let next = match next_run(service, now) {
+        Some(at) => spec.triggers.local_time(at),
+        None if spec.is_suspended() => "paused".to_owned(),
+        None => "on request".to_owned(),
+    };
+    Some([last.unwrap_or_else(|| "none yet".to_owned()), next])
 }
 
 /// The triggers, as names and values.
@@ -109,6 +125,7 @@ mod tests {
 
     use super::*;
     use crate::output::samples::{service, task};
+    use crate::output::{Style, service_list, service_rows};
 
     /// 2027-03-27T00:00Z.
     const MIDNIGHT: Timestamp = Timestamp(1_806_105_600_000);
@@ -153,5 +170,24 @@ mod tests {
             own.id.short()
         );
         assert_eq!(rows[0].cells().join("|"), expected);
+        let cells = last_and_next(&job, Timestamp(due.0 + 7_207_000)).unwrap();
+        assert_eq!(cells, ["failed 2 hours ago", "Sun 2027-03-28 03:00 CEST"]);
+    }
+
+    #[test]
+    fn a_list_has_the_columns_of_jobs_only_with_a_job() {
+        let table = |services: &[Service]| {
+            let rows = service_rows(services, &[], &[], MIDNIGHT);
+            assert_eq!(rows.iter().flat_map(|row| row.notes()).count(), 0);
+            let text = service_list(&rows, Style::Table).unwrap();
+            text.split_whitespace().collect::<Vec<_>>().join(" ")
+        };
+        let text = table(&[nightly()]);
+        assert!(text.contains("STATE LAST RESULT NEXT RUN"), "{text}");
+        assert!(
+            text.ends_with("scheduled none yet Sat 2027-03-27 02:30 CET"),
+            "{text}"
+        );
+        assert!(!table(&[service(2, "web", 1)]).contains("NEXT RUN"));
     }
 }

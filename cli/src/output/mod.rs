@@ -55,7 +55,7 @@ pub(crate) use network::{InspectedNetwork, network_rows};
 pub(crate) use node::{node_rows, pretty_node};
 pub(crate) use plan::PlanRow;
 pub(crate) use route::route_rows;
-pub(crate) use service::{autoscaling, pretty_service, service_rows};
+pub(crate) use service::{autoscaling, pretty_service, service_list, service_rows};
 pub(crate) use stack::{DeploymentRow, StackRow};
 pub(crate) use task::{IdLength, long_errors, tasks_by_slot};
 pub(crate) use volume::{ShownVolume, VolumeUsers};

@@ -3,14 +3,16 @@
 use std::net::IpAddr;
 
 use serde::Serialize;
-use swarmlet_core::condition::{self, at_once};
+use swarmlet_core::condition::{self, Word, at_once};
 use swarmlet_core::model::{
     Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, ResourceRequirements,
     Resources, Service, ServiceMode, Strategy, Task, TaskState, Timestamp, UnhealthyAction,
 };
 use swarmlet_core::triggers::next_run;
 
-use super::{Row, ago, engine, job_run, natural, title, update, without_digest};
+use super::{
+    Row, Style, ago, columns, engine, job_run, list, natural, title, update, without_digest,
+};
 
 /// One line of `service ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -35,12 +37,18 @@ pub(crate) struct ServiceRow {
     last_result: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next_run: Option<Timestamp>,
+    /// The last result and the next time of a job with triggers, as text.
+    #[serde(skip)]
+    runs: Option<[String; 2]>,
+    /// Whether these two cells say all that the detail says.
+    #[serde(skip)]
+    is_at_rest: bool,
 }
 
 impl ServiceRow {
     /// The lines that explain the state. They are too long for the table.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
-        let detail = self.detail.iter();
+        let detail = self.detail.iter().filter(|_| !self.is_at_rest);
         let detail = detail.map(|detail| format!("{}: {}: {detail}", self.name, self.state));
         detail.chain(self.advice.iter().map(|advice| format!("  -> {advice}")))
     }
@@ -66,6 +74,21 @@ impl Row for ServiceRow {
     fn id(&self) -> &str {
         &self.id
     }
+}
+
+/// Formats `service ls`. The table has two more columns if it lists a job with triggers.
+pub(crate) fn service_list(rows: &[ServiceRow], style: Style) -> Result<String, serde_json::Error> {
+    if style != Style::Table || rows.iter().all(|row| row.runs.is_none()) {
+        return list(rows, style);
+    }
+    let headers = [ServiceRow::HEADERS, &["LAST RESULT", "NEXT RUN"][..]].concat();
+    let cells = |row: &ServiceRow| {
+        let mut cells = row.cells();
+        cells.extend(row.runs.clone().unwrap_or_default());
+        cells
+    };
+    let cells: Vec<Vec<String>> = rows.iter().map(cells).collect();
+    Ok(columns(&headers, &cells))
 }
 
 /// The rows of `service ls`, sorted by name.
@@ -118,6 +141,8 @@ fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> Ser
             .last_result()
             .map(|run| run.outcome.to_string()),
         next_run: next_run(service, now),
+        runs: job_run::last_and_next(service, now),
+        is_at_rest: matches!(condition.word, Word::Scheduled | Word::Idle),
     }
 }
 
