@@ -72,6 +72,10 @@ pub(crate) fn service_spec(args: &CreateArgs) -> Result<ServiceSpec> {
         engine: engine::created(&args.flags, &args.engine)?,
         ..ServiceEdit::default()
     };
+    // An unset shell variable must not start the job at once.
+    if edit.set.triggers.schedule.as_deref() == Some("") {
+        bail!("--schedule is empty: give an expression such as '30 2 * * *', or --manual-trigger");
+    }
     edit.apply(&mut spec)?;
     spec.normalize();
     spec.validate()?;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use swarmlet_compose::NAMESPACE_LABEL;
-use swarmlet_core::model::Service;
+use swarmlet_core::model::{Service, TaskId};
 use swarmlet_proto::v1;
 
 use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskCommand, TaskLogsArgs};
@@ -53,6 +53,26 @@ pub(super) async fn stack(
         ..of(label, v1::LogTarget::Label)
     };
     show(flags, wanted, client).await
+}
+
+/// Prints the lines of a task without prefixes, until the task has ended.
+///
+/// # Errors
+/// An error for the user.
+pub(super) async fn follow_raw(task: &TaskId, client: &Client) -> Result<()> {
+    let request = v1::ReadLogsRequest {
+        query: Some(v1::LogQuery {
+            follow: true,
+            ..v1::LogQuery::default()
+        }),
+        ..of(task.to_string(), v1::LogTarget::Task)
+    };
+    let mut lines = LogLines::new(LogStyle {
+        form: LogForm::Raw,
+        ..LogStyle::default()
+    });
+    let mut stream = open(client, request).await?;
+    copy(&mut stream, &mut lines, None, write).await
 }
 
 /// The full name of a service of a stack, which may be given as in the Compose file.

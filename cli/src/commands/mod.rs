@@ -20,6 +20,7 @@ pub(crate) mod exec;
 pub(crate) mod file;
 pub(crate) mod image;
 pub(crate) mod image_definitions;
+mod job_request;
 mod job_runs;
 mod large_paths;
 pub(crate) mod lb;

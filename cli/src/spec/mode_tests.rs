@@ -49,6 +49,8 @@ fn triggers_imply_a_job() {
     let job = job(0, 1);
     check(&["--schedule=0 3 * * *"], Ok(job));
     check(&["--manual-trigger"], Ok(job));
+    let empty = create(&["--schedule=", "nginx"]).unwrap_err();
+    assert!(empty.starts_with("--schedule is empty"), "{empty}");
     check(
         &["--schedule=0 3 * * *", "--mode=global-job"],
         Ok(ServiceMode::GlobalJob {}),

@@ -40,6 +40,11 @@ jobs:
     triggers:
       schedule:
         - {cron: "* * * * *", timezone: Europe/Berlin}
+  check:
+    image: programs
+    command: [sh, -c, "busybox grep -c apples /dumps/shop.sql; exit 3"]
+    volumes: ["dumps:/dumps:ro"]
+    triggers: {manual: true}
 volumes:
   dumps:
 "#;
@@ -62,6 +67,17 @@ fn next_success(cluster: &Cluster, asked: usize) -> Result<Value> {
     let is_whole_minute = due.iter().all(|time| time.ends_with(":00.000Z"));
     ensure!(due.len() == runs.len() && is_whole_minute, "{runs:?}");
     Ok(runs[0].clone())
+}
+
+/// `swarmlet run` returns the output and the exit code of a job, and `service ls` shows that result.
+fn a_run_on_request_is_recorded(cluster: &Cluster) -> Result<()> {
+    let ran = cluster.hosts[0].swarmlet(&["run", "shop_check"])?;
+    ensure!(ran.code == Some(3) && ran.stdout == "1\n", "{ran:?}");
+    let table = cluster.swarmlet(&["service", "ls"])?;
+    let row = table.lines().find(|line| line.contains("shop_check"));
+    let is_shown = row.is_some_and(|row| row.contains(" ago ") && row.ends_with("on request"));
+    ensure!(is_shown && table.contains("LAST RESULT"), "{table}");
+    Ok(())
 }
 
 #[test]
@@ -100,6 +116,7 @@ fn a_scheduled_dump_lands_in_a_volume_and_cp_fetches_it() -> Result<()> {
         row["LastResult"] == "succeeded" && row["NextRun"].is_string(),
         "{row}"
     );
+    a_run_on_request_is_recorded(&cluster)?;
 
     // The next leader continues the schedule, and repeats no due time.
     let leader = cluster.leader(&cluster.hosts[0])?;
