@@ -24,6 +24,7 @@ fn an_application_with_a_sidecar_is_updated_without_a_failed_request() -> Result
     for killed in ["pair_proxy", "pair_app"] {
         a_kill_replaces_the_task(&pair, killed).with_context(|| format!("a kill of {killed}"))?;
     }
+    a_restart_of_the_engine_leaves_no_dead_network(&pair)?;
     cluster.swarmlet(&["stack", "rm", "pair"])?;
     wait_until(LATER, "the removal of all containers", || {
         for name in ["pair_app", "pair_proxy"] {
@@ -145,4 +146,21 @@ fn a_kill_replaces_the_task(pair: &Application<'_>, killed: &str) -> Result<()> 
     let kept = after.iter().filter(|one| before.contains(one)).count();
     ensure!(kept == 2, "{before:?} became {after:?}");
     pair.says("release 2")
+}
+
+fn a_restart_of_the_engine_leaves_no_dead_network(pair: &Application<'_>) -> Result<()> {
+    let cluster = pair.cluster;
+    let (host, old) = containers(cluster, "pair_proxy", &[])?.remove(0);
+    cluster.hosts[host].stop_engine()?;
+    cluster.hosts[host].restart_engine()?;
+    let after = both_run(cluster)?;
+    ensure!(after.iter().all(|(_, id)| *id != old), "{after:?}");
+    for slot in ["pair_proxy.1", "pair_proxy.2"] {
+        wait_until(LATER, "the application behind each proxy", || {
+            let get = format!("exec {slot} busybox wget -q -O - 127.0.0.1");
+            let page = cluster.swarmlet(&Vec::from_iter(get.split(' ')))?;
+            Ok((page.trim() == "release 2").then_some(()))
+        })?;
+    }
+    Ok(())
 }
