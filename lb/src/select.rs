@@ -130,9 +130,9 @@ impl Rotation {
             .or_else(|| self.take_retry(|member| member.is_ready() && !tried.contains(&member.key)))
     }
 
-    /// Chooses the next of these endpoints. Returns `None` if none of them is healthy.
+    /// Chooses the next of these endpoints, which must be sorted. Returns `None` if none of them is healthy.
     pub(crate) fn choose_among(&mut self, keys: &[EndpointKey]) -> Option<EndpointKey> {
-        self.take_turn(|member| member.is_healthy() && keys.contains(&member.key))
+        self.take_turn(|member| member.is_healthy() && keys.binary_search(&member.key).is_ok())
     }
 
     /// Whether fewer than half of the ready endpoints are left. Then the cause

@@ -185,7 +185,13 @@ impl AsyncRead for Wire {
             buffer.put_slice(&state.put_back.split_to(len));
             return Poll::Ready(Ok(()));
         }
-        ready!(Pin::new(&mut state.socket).poll_read(cx, buffer))?;
+        let read = ready!(Pin::new(&mut state.socket).poll_read(cx, buffer));
+        if let (Err(error), Some((lease, _))) = (&read, &state.user)
+            && error.kind() == io::ErrorKind::ConnectionReset
+        {
+            lease.endpoint().compare_reset();
+        }
+        read?;
         let received = room - buffer.remaining();
         state.has_answered |= received > 0;
         state.is_half_closed |= received == 0 && room > 0;

@@ -153,7 +153,9 @@ impl Port {
         let ready = choice.ready();
         let group = |is_new: bool| -> Vec<EndpointKey> {
             let belongs = |key: &EndpointKey| member(key).is_some_and(|one| one.1 == is_new);
-            ready.iter().copied().filter(belongs).collect()
+            let mut keys: Vec<_> = ready.iter().copied().filter(belongs).collect();
+            keys.sort_unstable();
+            keys
         };
         let (new, old) = (group(true), group(false));
         let is_mixed = !new.is_empty() && !old.is_empty();
@@ -211,9 +213,11 @@ impl Endpoint {
         }
     }
 
-    /// Counts a connection that the endpoint has reset.
+    /// Counts a connection that the endpoint has reset. With HTTP, the request that fails is counted instead.
     pub(crate) fn compare_reset(&self) {
-        if let Some(membership) = &*self.membership.load() {
+        if let Some(membership) = &*self.membership.load()
+            && !membership.is_http
+        {
             count(&membership.tally().errors);
         }
     }

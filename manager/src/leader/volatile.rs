@@ -131,7 +131,8 @@ impl VolatileState {
                         active: table.draining.clone(),
                     };
                     wake |= inner.acks.hear(node, ack);
-                    inner.counted.insert(node.clone(), table.counted.clone());
+                    let before = inner.counted.insert(node.clone(), table.counted.clone());
+                    wake |= before.unwrap_or_default() != table.counted;
                 }
             }
         }
