@@ -197,7 +197,7 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
 /// Whether an update has completed during the wait.
 fn is_recent(status: Option<&UpdateStatus>, goal: &Goal) -> bool {
     let completed = status.and_then(|status| status.completed_at);
-    goal.aim == Aim::Update && completed.is_some_and(|at| at >= goal.since)
+    goal.aim != Aim::Tasks && completed.is_some_and(|at| at >= goal.since)
 }
 
 /// The reason, in Docker's words, if an update ended without being completed.

@@ -67,13 +67,17 @@ pub(super) fn step(state: &mut State, change: Change, step: &ReleaseStep) -> Out
     let Some(service) = state.service_mut(&step.service) else {
         return Err(Rejection::ServiceNotFound(step.service.clone()));
     };
-    service.version = change.index;
     if let Some(status) = &mut service.update_status
         && let Some(release) = &mut status.release
     {
-        advance(release, change, step);
         status.message.clone_from(&step.message);
-        if step.phase != ReleasePhase::Starting {
+        release.is_warm = step.is_warm;
+        release.counts.clone_from(&step.counts);
+        release.counted_at = change.at;
+        // A record of counts keeps the version. Docker's clients read it before an update, and fail if it has changed.
+        if (release.phase, release.percent) != (step.phase, step.percent) {
+            enter(release, change, step);
+            service.version = change.index;
             // The release has judged them. The updater must not pause for them after the promotion.
             status.failures = 0;
         }
@@ -81,16 +85,9 @@ pub(super) fn step(state: &mut State, change: Change, step: &ReleaseStep) -> Out
     Ok(vec![Changed::Service(step.service.clone())])
 }
 
-fn advance(release: &mut Release, change: Change, step: &ReleaseStep) {
-    let is_next = (release.phase, release.percent) != (step.phase, step.percent);
+fn enter(release: &mut Release, change: Change, step: &ReleaseStep) {
     release.phase = step.phase;
     release.percent = step.percent;
-    release.is_warm = step.is_warm;
-    release.counts.clone_from(&step.counts);
-    release.counted_at = change.at;
-    if !is_next {
-        return;
-    }
     release.since = change.at;
     release.before = match step.phase {
         ReleasePhase::Starting => Served::default(),

@@ -90,7 +90,8 @@ fn change_spec(
     // The cause of the pause may be a migration that runs again now.
     let waits_again = begun == Some(UpdateState::Updating) && rules::is_in_force(state, 2);
     // If the version stays the same, there is nothing to roll back to.
-    let completed = !alike && is_deployed(state, service);
+    let is_settled = remade && rules::release::has_settled(state, service);
+    let completed = !alike && (is_settled || is_deployed(state, service));
     let completed = completed.then(|| Box::new(service.spec.clone()));
     let before = (service.spec.is_triggered() || spec.is_triggered()).then(|| service.clone());
     let service = state

@@ -59,7 +59,7 @@ pub(super) fn hold_back(
         && service.undecided_release().is_some()
         && service.spec.is_test_port(port);
     let share = is_test.then_some(Release::ALL).or(share(service));
-    let is_idle = |one: &Endpoint| is_idle(service, share, state.task(&one.task));
+    let is_idle = |one: &Endpoint| is_idle(state, service, share, &one.task);
     let mut ready = endpoints.iter();
     if ready.any(|one| one.state == EndpointState::Ready && !is_idle(one)) {
         for endpoint in endpoints.iter_mut().filter(|one| is_idle(one)) {
@@ -71,7 +71,7 @@ pub(super) fn hold_back(
 /// The same for the address of a service.
 pub(super) fn hold_back_in_network(state: &State, service: &Service, tasks: &mut [NetworkTask]) {
     let share = share(service);
-    let is_idle = |one: &NetworkTask| is_idle(service, share, state.task(&one.id));
+    let is_idle = |one: &NetworkTask| is_idle(state, service, share, &one.id);
     let is_ready = |one: &NetworkTask| one.state == NetworkTaskState::Ready;
     if tasks.iter().any(|one| is_ready(one) && !is_idle(one)) {
         for task in tasks.iter_mut().filter(|one| is_ready(one) && is_idle(one)) {
@@ -89,14 +89,29 @@ fn share(service: &Service) -> Option<u32> {
         _ if !service.is_updating() => None,
         // The current specification is the old version again.
         ReleasePhase::Withdrawn => Some(Release::ALL),
-        _ => release.is_blue_green().then_some(Release::ALL),
+        // Without the strategy, the new tasks may not be ready yet.
+        _ => Some(Release::ALL)
+            .filter(|_| release.is_blue_green() && service.spec.release.percent().is_some()),
     }
 }
 
-fn is_idle(service: &Service, share: Option<u32>, task: Option<&Task>) -> bool {
-    match (share, task) {
-        (Some(0), Some(task)) => !service.is_outdated(task),
-        (Some(Release::ALL), Some(task)) => service.is_outdated(task),
-        _ => false,
+fn is_idle(state: &State, service: &Service, share: Option<u32>, id: &TaskId) -> bool {
+    let Some((share, release)) = share.zip(service.release()) else {
+        return false;
+    };
+    let Some(task) = state.task(id) else {
+        return false;
+    };
+    if !service.is_outdated(task) {
+        return share == 0;
     }
+    let slot = state.tasks_in(&service.id, task.slot);
+    let mut slot = slot.filter(|other| other.is_member());
+    if !release.is_undecided() {
+        // An interrupted update may have left other versions. Their slots serve until they are replaced.
+        return slot.any(|other| !service.is_outdated(other));
+    }
+    // A further update makes the previous canary outdated. It must not get the share of the old version.
+    let is_stable = |task: &Task| task.spec_version <= release.stable;
+    share == Release::ALL || (!is_stable(task) && slot.any(is_stable))
 }

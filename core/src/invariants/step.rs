@@ -30,7 +30,9 @@ pub(super) fn versions(before: &State, after: &State) -> Result<(), Violation> {
     for service in after.services() {
         let old = before.service(&service.id);
         let versions = (old.map(|s| s.version), service.version);
-        version("service", &service.id, (old, service), versions, after)?;
+        let old = old.map(|old| with_counts_of(old, service));
+        let both = (old.as_deref(), service);
+        version("service", &service.id, both, versions, after)?;
     }
     for task in after.tasks() {
         let old = before.task(&task.id);
@@ -43,6 +45,23 @@ pub(super) fn versions(before: &State, after: &State) -> Result<(), Violation> {
         )?;
     }
     Ok(())
+}
+
+/// A record of the counts of a release is the only change that keeps the version.
+fn with_counts_of<'a>(old: &'a Service, new: &Service) -> Cow<'a, Service> {
+    let (Some(status), Some(release)) = (&new.update_status, new.undecided_release()) else {
+        return Cow::Borrowed(old);
+    };
+    let mut old = old.clone();
+    if let Some(earlier) = &mut old.update_status
+        && let Some(recorded) = &mut earlier.release
+    {
+        earlier.message.clone_from(&status.message);
+        recorded.is_warm = release.is_warm;
+        recorded.counts.clone_from(&release.counts);
+        recorded.counted_at = release.counted_at;
+    }
+    Cow::Owned(old)
 }
 
 fn version<T: PartialEq>(

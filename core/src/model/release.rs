@@ -27,7 +27,7 @@ pub struct Release {
     pub counts: ReleaseCounts,
     /// When `counts` was recorded.
     pub counted_at: Timestamp,
-    /// The counts of the version that had the traffic in the round before.
+    /// The counts of the version that had the traffic in the round before, with the credit that it gets at first.
     pub before: Served,
     /// Number of new tasks that have ended without being told to.
     pub new_restarts: u32,

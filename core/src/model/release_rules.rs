@@ -75,6 +75,14 @@ impl ServiceSpec {
 
     fn validate_test_port(&self) -> Result<(), InvalidSpec> {
         let test = self.release.test.as_deref().unwrap_or_default();
+        let is_shared = |port: &PortSpec| self.is_test_port(port) && port.options.names().len() > 1;
+        if test.parse::<u16>().is_err() && self.ports.iter().any(is_shared) {
+            return invalid(format!(
+                "service {} publishes the name {test:?} of --update-test together with other names, which would lead \
+                 to the new version as well: publish it as a further port",
+                self.name
+            ));
+        }
         if test.is_empty() || self.ports.iter().any(|port| self.is_test_port(port)) {
             return Ok(());
         }

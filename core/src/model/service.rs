@@ -29,7 +29,7 @@ pub struct Service {
     /// Its identifier.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Index of the last change.
+    /// Index of the last change, other than a record of the counts of a release.
     pub version: Version,
     /// When it was created.
     pub created_at: Timestamp,

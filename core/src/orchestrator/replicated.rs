@@ -27,7 +27,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service, replicas: u32) {
         .into_iter()
         .filter(|(number, _)| !surplus.contains(number))
         .collect();
-    if let Some(release) = service.undecided_release().filter(|_| !service.waiting) {
+    if let Some(release) = service.undecided_release() {
         let others = slots.iter();
         let others =
             others.filter(|&(number, slot)| surplus.contains(number) || !slot.is_occupied());

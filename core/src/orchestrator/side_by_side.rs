@@ -44,7 +44,7 @@ pub(super) fn reconcile(
     for &(number, slot) in &slots.kept {
         let old = Side::of(slot, |task| service.is_outdated(task));
         let new = Side::of(slot, |task| !service.is_outdated(task));
-        let is_chosen = !has_new(slot) && lacking > 0;
+        let is_chosen = !has_new(slot) && lacking > 0 && !service.waiting;
         lacking -= usize::from(is_chosen);
         let next_old = old.keep(pass, service, stable);
         let mut next_new = None;

@@ -18,7 +18,7 @@
 //!
 //! Each balancer counts from the start of a *round*, which lasts as long as the shares stay the same. Nodes report these
 //! totals, so a lost or repeated report does no harm. The leader judges their sum, and records it in the state from time
-//! to time, for people.
+//! to time, for people. Such a record keeps the version of the service, so it never makes a client's update stale.
 //!
 //! Blue-green has no old traffic to compare with, so it compares with the time before the switch. That cannot tell a bad
 //! version from an outage that began later. A suspicion therefore returns the traffic to the old tasks, which protects the
@@ -43,6 +43,7 @@
 //! | the rollback is refused | the update pauses, and the new tasks stop |
 //! | no requests arrive | the release is promoted after the bake time, with a warning |
 //! | another update begins | its tasks replace the new ones, and are compared with the same old ones |
+//! | an update begins while the tasks that lost the verdict still stop | it has a release, whose old version is the winner |
 //! | no task of the old version runs | there is no release, so that a fix goes out at once |
 //! | `service promote` is repeated | nothing changes |
 
@@ -58,8 +59,8 @@ use std::time::Duration;
 use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
-    Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served, Service, ServiceId,
-    Timestamp, UpdateState, UpdateStatus, Version,
+    Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Service, ServiceId, Timestamp,
+    UpdateState, UpdateStatus, Version,
 };
 use crate::orchestrator::side_by_side::ready_slots;
 use crate::state::State;
@@ -71,13 +72,17 @@ pub const REPORTS_ARRIVE: Duration = Duration::from_secs(5);
 
 /// The shortest and the longest time between two records of the counts. Each is a log entry, and a line in a user's log,
 /// so they become rarer as a phase lasts.
-const RECORD_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+const RECORD_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(15));
 
 /// How long the old tasks of blue-green get to show that they fail as well.
 const CHECK_FOR: Duration = Duration::from_secs(30);
 
+/// With this many errors of the old tasks, a check may end early. Fewer may be chance, and would excuse a bad version for the
+/// rest of its bake time.
+const EXCUSING_ERRORS: u64 = 10;
+
 /// The old version of blue-green may have had no requests in the seconds before the switch. It is credited with good ones
-/// up to this number.
+/// up to this number. That happens only once: after a check, it would switch a quiet service back and forth for ever.
 const LEAST_REFERENCE: u64 = 100;
 
 /// The number of restarts that end a release at once. Tasks that fail for a common cause do so one after the other, so
@@ -139,6 +144,7 @@ pub fn advance(state: &State, heard: &Heard, now: Timestamp) -> Vec<Command> {
 pub fn promote(
     state: &State,
     service: &Service,
+    heard: &Heard,
     now: Timestamp,
 ) -> Result<Option<Command>, NoPromotion> {
     let name = service.spec.name.clone();
@@ -156,7 +162,7 @@ pub fn promote(
         ReleasePhase::Baking => ReleasePhase::Promoted,
         ReleasePhase::Offered => ReleasePhase::Baking,
     };
-    let case = Case::of(state, service, &Heard::default(), now).filter(Case::is_ready);
+    let case = Case::of(state, service, heard, now).filter(Case::is_ready);
     let case = case.ok_or(NoPromotion::NotReady(name))?;
     Ok(Some(case.step(next, release.percent)))
 }
@@ -259,15 +265,15 @@ impl<'a> Case<'a> {
     fn baking(&self) -> Next {
         let is_blue_green = self.release.is_blue_green();
         let old = match is_blue_green {
-            true => reference(&self.release.before),
-            false => self.counts.old.clone(),
+            true => &self.release.before,
+            false => &self.counts.old,
         };
         let bake = self.service.spec.release.bake();
         let waits = self.is_manual() && !is_blue_green;
         let is_over = self.is_informed && self.age() >= bake && !waits;
-        let mut suspicions = evidence::suspicions(&self.counts.new, &old);
+        let mut suspicions = evidence::suspicions(&self.counts.new, old);
         let glaring = suspicions.find(|found| is_over && found.is_glaring());
-        match evidence::judge(&self.counts.new, &old).or(glaring) {
+        match evidence::judge(&self.counts.new, old).or(glaring) {
             Some(_) if is_blue_green => return Ok(Some(ReleasePhase::Checking)),
             Some(finding) => return Err(finding.to_string()),
             None if !is_over => return Ok(None),
@@ -292,7 +298,7 @@ impl<'a> Case<'a> {
             None if is_over && old.timed < evidence::SAMPLE && new.errors == 0 => {
                 Err("the new version answers more slowly than the old one did".to_owned())
             }
-            None if !is_over && (suspicion.is_some() || !has_sample(old)) => Ok(None),
+            None if !is_over && (suspicion.is_some() || old.errors < EXCUSING_ERRORS) => Ok(None),
             None if self.is_ready() => Ok(Some(ReleasePhase::Baking)),
             None => self.wait_for_tasks(CHECK_FOR),
         }
@@ -351,9 +357,11 @@ impl<'a> Case<'a> {
         self.service.spec.release.promote() == Promotion::Manual
     }
 
+    /// A warm-up as long as the bake time would let a version pass that never answers.
     fn is_warm(&self) -> bool {
+        let config = &self.service.spec.release;
         self.release.phase == ReleasePhase::Baking
-            && self.age() >= self.service.spec.release.warm_up()
+            && self.age() >= config.warm_up().min(config.bake() / 2)
     }
 
     /// Whether the state should record the release again, although its phase stays.
@@ -375,13 +383,22 @@ impl<'a> Case<'a> {
             true => &self.counts,
             false => &none,
         };
+        let mut counts = self.counts.clone();
+        let is_first = matches!(
+            self.release.phase,
+            ReleasePhase::Starting | ReleasePhase::Offered
+        );
+        // An old version that has failed repeatedly gets no credit.
+        if is_first && phase == ReleasePhase::Baking && counts.old.errors < EXCUSING_ERRORS / 2 {
+            counts.old.requests = counts.old.requests.max(LEAST_REFERENCE);
+        }
         Command::StepRelease(Box::new(ReleaseStep {
             service: self.service.id.clone(),
             expected: self.service.version,
             phase,
             percent,
             is_warm: self.is_warm(),
-            counts: self.counts.clone(),
+            counts,
             message: message::of(self.service, phase, percent, shown),
         }))
     }
@@ -406,21 +423,3 @@ impl<'a> Case<'a> {
 
 /// The next phase, if it begins now, or why the release has failed.
 type Next = Result<Option<ReleasePhase>, String>;
-
-/// What blue-green compares the new version with. An old version that has failed repeatedly gets no credit.
-fn reference(before: &Served) -> Served {
-    let least = if before.errors < 3 {
-        LEAST_REFERENCE
-    } else {
-        0
-    };
-    Served {
-        requests: before.requests.max(least),
-        ..before.clone()
-    }
-}
-
-/// Whether there are enough requests for a comparison. Connections have no times.
-fn has_sample(served: &Served) -> bool {
-    served.timed >= evidence::SAMPLE || (served.timed == 0 && served.requests >= evidence::SAMPLE)
-}

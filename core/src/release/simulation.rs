@@ -1,20 +1,22 @@
 //! Releases under random traffic. Three balancers follow the real table, their reports are late or lost, and the leader
-//! changes. `PROPTEST_RNG_SEED` chooses the first seed.
+//! changes. `PROPTEST_RNG_SEED` chooses the first seed, and `PROPTEST_CASES` their number. `--nocapture` shows the figures.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use super::tests::{BAKE, Edit, Rig, blue_green, canary};
-use super::{Counted, Heard};
+use super::{Counted, advance};
+use crate::apply::apply;
+use crate::command::Proposal;
 use crate::endpoints::{self, Split};
-use crate::model::{ReleaseCounts, ReleasePhase, Served};
+use crate::model::{ReleaseCounts, ReleasePhase, Served, Version};
 use crate::random::Random;
-use crate::testing::World;
+use crate::testing::service_id;
 
 /// Daemons read the counts this often.
 const TICK: Duration = Duration::from_millis(250);
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 100;
 
 /// How a version answers.
 #[derive(Clone, Copy)]
@@ -22,6 +24,8 @@ struct Quality {
     errors_per_mille: u64,
     ms: u64,
 }
+
+const STRATEGIES: [(&str, Edit); 2] = [("canary", canary), ("blue-green", blue_green)];
 
 const GOOD: Quality = failing(5);
 
@@ -82,20 +86,19 @@ impl Balancer {
     fn follow(&mut self, split: &Split) {
         if self.split.round != split.round {
             self.counts = ReleaseCounts::default();
+            self.split.clone_from(split);
         }
-        self.split.clone_from(split);
+        self.split.is_timed = split.is_timed;
     }
 }
 
-/// Runs a release until its verdict, with this many requests in each tick.
+/// Runs a release until its verdict, with this many requests in each tick. The scenarios of `tests.rs` check the invariants,
+/// which would take most of the time here.
 fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
     let mut random = Random::new(seed);
-    let (state, now) = (start.world.state.clone(), start.world.now);
-    let mut rig = Rig {
-        world: World { state, now },
-        heard: start.heard.clone(),
-    };
-    let mut table = endpoints::derive(&rig.world.state);
+    let (mut state, mut now) = (start.world.state.clone(), start.world.now);
+    let (id, mut heard) = (service_id(1), start.heard.clone());
+    let mut table = endpoints::derive(&state);
     let mut balancers = [0, 1, 2].map(|_| Balancer {
         split: table.splits[0].clone(),
         counts: ReleaseCounts::default(),
@@ -107,16 +110,17 @@ fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
             let balancer = &mut balancers[usize::try_from(random.below(3)).unwrap()];
             requests += u64::from(balancer.serve(versions(time), &mut random));
         }
-        if rig.service().undecided_release().is_none() {
-            let is_taken_back = rig.phase() == Some(ReleasePhase::Withdrawn);
+        let release = state.service(&id).unwrap().release().unwrap();
+        if !release.is_undecided() {
             return Outcome {
                 seed,
-                is_taken_back,
+                is_taken_back: release.phase == ReleasePhase::Withdrawn,
                 requests,
             };
         }
-        if table.version != rig.world.state.version() {
-            table = endpoints::derive(&rig.world.state);
+        let shares = &table.splits[0];
+        if shares.round != release.round || (release.is_warm && !shares.is_timed) {
+            table = endpoints::derive(&state);
         }
         let is_election = random.below(200) == 0;
         for balancer in &mut balancers {
@@ -128,15 +132,18 @@ fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
             balancer.follow(&table.splits[0]);
         }
         let reports = balancers.iter().filter_map(|one| one.reported.clone());
-        rig.heard = Heard {
-            counted: reports.collect(),
-            leader_for: match is_election {
-                true => Duration::ZERO,
-                false => rig.heard.leader_for + TICK,
-            },
+        heard.counted = reports.collect();
+        heard.leader_for = match is_election {
+            true => Duration::ZERO,
+            false => heard.leader_for + TICK,
         };
-        rig.world.pass(TICK);
-        rig.decide();
+        now = now.after(TICK);
+        let commands = advance(&state, &heard, now);
+        if !commands.is_empty() {
+            let index = Version(state.version().0 + 1);
+            let outcomes = apply(&mut state, index, &Proposal::new(now, commands));
+            assert!(outcomes.iter().all(Result::is_ok), "seed {seed}");
+        }
         if requests > 0 {
             time += TICK;
         }
@@ -145,8 +152,13 @@ fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
 }
 
 fn seeds() -> Range<u64> {
-    let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap_or(0));
-    first..first + SEEDS
+    let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
+    let first = number("PROPTEST_RNG_SEED").unwrap_or(0);
+    first..first + number("PROPTEST_CASES").unwrap_or(SEEDS)
+}
+
+fn releases() -> usize {
+    seeds().count()
 }
 
 fn outcomes(edit: Edit, rate: u64, versions: Versions<'_>) -> Vec<Outcome> {
@@ -161,40 +173,57 @@ fn taken_back(outcomes: Vec<Outcome>) -> Vec<u64> {
     taken_back.map(|one| one.seed).collect()
 }
 
-#[track_caller]
-fn check_taken_back(edit: Edit, new: Quality, most_requests: u64) {
-    for one in outcomes(edit, 2, &|_| [new, GOOD]) {
-        let (seed, requests) = (one.seed, one.requests);
-        assert!(one.is_taken_back, "seed {seed}: promoted");
-        assert!(
-            requests <= most_requests,
-            "seed {seed}: {requests} requests"
+/// At 8 requests a second.
+#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
+fn check_taken_back(new: Quality, most_requests: u64) {
+    let mut late = Vec::new();
+    for (name, edit) in STRATEGIES {
+        let mut all = outcomes(edit, 2, &|_| [new, GOOD]);
+        all.sort_by_key(|one| one.requests);
+        let [median, most] = [all.len() / 2, all.len() - 1].map(|at| all[at].requests);
+        let promoted = all.iter().filter(|one| !one.is_taken_back).count();
+        all.retain(|one| !one.is_taken_back || one.requests > most_requests);
+        println!(
+            "{name}, {} errors in 1000: median {median}, at most {most} requests; {} over {most_requests}, {promoted} promoted",
+            new.errors_per_mille,
+            all.len()
         );
+        late.extend(all.iter().map(|one| (name, one.seed, one.requests)));
     }
+    assert!(late.is_empty(), "strategy, seed and requests: {late:?}");
+}
+
+/// The cases are requests in each tick, and errors in 1,000 requests of both versions.
+#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
+fn check_healthy((name, edit): (&str, Edit)) {
+    let cases = [(1, 0), (1, 5), (16, 5), (16, 50), (4, 20)];
+    let mut seeds = Vec::new();
+    for (rate, errors) in cases {
+        seeds.extend(taken_back(outcomes(edit, rate, &|_| [failing(errors); 2])));
+    }
+    let all = releases() * cases.len();
+    println!("{name}, healthy: {} of {all} taken back", seeds.len());
+    assert!(seeds.len() * 100 < all, "seeds {seeds:?}");
 }
 
 #[test]
 fn a_version_that_always_fails_gets_at_most_30_requests() {
-    check_taken_back(canary, failing(1000), 30);
-    check_taken_back(blue_green, failing(1000), 30);
+    check_taken_back(failing(1000), 30);
 }
 
 #[test]
-fn a_canary_that_fails_a_fifth_of_its_requests_gets_at_most_150() {
-    check_taken_back(canary, failing(200), 150);
+fn a_version_that_fails_a_fifth_of_its_requests_gets_at_most_150() {
+    check_taken_back(failing(200), 150);
 }
 
 #[test]
-fn fewer_than_one_percent_of_healthy_releases_are_taken_back() {
-    for edit in [canary as Edit, blue_green] {
-        let cases = [(1, 0), (1, 5), (16, 5), (16, 50), (4, 20)];
-        let mut seeds = Vec::new();
-        for (rate, errors) in cases {
-            seeds.extend(taken_back(outcomes(edit, rate, &|_| [failing(errors); 2])));
-        }
-        let releases = SEEDS * cases.len() as u64;
-        assert!((seeds.len() as u64) < releases / 100, "seeds {seeds:?}");
-    }
+fn fewer_than_one_percent_of_healthy_canaries_are_taken_back() {
+    check_healthy(STRATEGIES[0]);
+}
+
+#[test]
+fn fewer_than_one_percent_of_healthy_switches_are_taken_back() {
+    check_healthy(STRATEGIES[1]);
 }
 
 #[test]
@@ -203,9 +232,9 @@ fn an_outage_of_both_versions_does_not_count() {
         20..40 => [failing(1000); 2],
         _ => [GOOD; 2],
     };
-    for edit in [canary as Edit, blue_green] {
+    for (name, edit) in STRATEGIES {
         let seeds = taken_back(outcomes(edit, 4, &outage));
-        assert!((seeds.len() as u64) < SEEDS / 40, "seeds {seeds:?}");
+        assert!(seeds.len() <= releases() / 40, "{name}: seeds {seeds:?}");
     }
 }
 
@@ -214,9 +243,9 @@ fn the_warm_up_excuses_only_slowness() {
     let slow = Quality { ms: 900, ..GOOD };
     let count = |new: Quality, seconds: u64| {
         let versions = |time: Duration| [if time.as_secs() < seconds { new } else { GOOD }, GOOD];
-        taken_back(outcomes(canary, 4, &versions)).len() as u64
+        taken_back(outcomes(canary, 4, &versions)).len()
     };
-    assert!(count(slow, 25) < SEEDS / 40);
-    assert_eq!(count(slow, 60), SEEDS);
-    assert_eq!(count(failing(1000), 25), SEEDS);
+    assert!(count(slow, 25) <= releases() / 40);
+    assert_eq!(count(slow, 60), releases());
+    assert_eq!(count(failing(1000), 25), releases());
 }

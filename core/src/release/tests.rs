@@ -1,8 +1,8 @@
 use super::*;
 use crate::endpoints::{self, EndpointState};
 use crate::model::{
-    Availability, EndpointMode, LbPolicy, NodeState, PortMode, ServiceMode, ServiceSpec, Task,
-    TaskState, UpdateStrategy,
+    Availability, Condition, Dependency, EndpointMode, LbPolicy, NodeState, PortMode, Served,
+    ServiceMode, ServiceSpec, Task, TaskState, UpdateStrategy,
 };
 use crate::testing::{World, ingress, service_id, spec, volume};
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
@@ -80,7 +80,7 @@ impl Rig {
         }
     }
 
-    pub(super) fn decide(&mut self) {
+    fn decide(&mut self) {
         for command in advance(&self.world.state, &self.heard, self.world.now) {
             self.world.ok(command);
         }
@@ -141,10 +141,21 @@ impl Rig {
     }
 
     fn promote(&mut self) -> Result<bool, NoPromotion> {
-        let command = promote(&self.world.state, self.service(), self.world.now)?;
+        let command = promote(
+            &self.world.state,
+            self.service(),
+            &self.heard,
+            self.world.now,
+        )?;
         let is_change = command.is_some();
         self.world.propose(command);
         Ok(is_change)
+    }
+
+    fn deploy(&mut self, image: &str) {
+        self.world.update(1, |spec| {
+            image.clone_into(&mut spec.task.containers[0].image);
+        });
     }
 
     fn report(&self) -> Report {
@@ -339,18 +350,100 @@ fn a_new_task_that_fails_at_its_start_is_taken_back() {
 fn a_further_update_replaces_the_canary_and_ignores_its_counts() {
     let mut rig = Rig::ready(canary);
     rig.count((3, 4), (0, 9));
-    let image = |image: &'static str| {
-        move |spec: &mut ServiceSpec| spec.task.containers[0].image = image.to_owned()
-    };
-    rig.world.update(1, image("3"));
+    rig.deploy("3");
+    assert_eq!(rig.serving(80), "1111");
     rig.run(12);
     assert_eq!(rig.serving(80), "11113");
     assert_eq!(rig.service().release().unwrap().counts.new.requests, 0);
     // Deploying the old file again is a rollback.
-    rig.world.update(1, image("1"));
+    rig.deploy("1");
     assert_eq!(rig.serving(80), "1111");
     rig.run(5);
     assert_eq!(rig.status().state, UpdateState::Completed);
+}
+
+#[test]
+fn an_update_right_after_a_verdict_has_a_release_as_well() {
+    let mut rig = Rig::ready(canary);
+    rig.count((14, 15), (0, 47));
+    rig.world.update(1, |spec| {
+        spec.task.containers[0].image = "3".to_owned();
+        canary(spec);
+    });
+    assert_eq!(rig.serving(80), "1111");
+    rig.run(12);
+    assert_eq!(rig.serving(80), "11113");
+
+    let mut rig = Rig::ready(blue_green);
+    rig.world.pass(BAKE);
+    rig.decide();
+    rig.world.settle();
+    assert_eq!(rig.status().state, UpdateState::Updating);
+    rig.deploy("3");
+    rig.run(2);
+    assert_eq!([rig.images(), rig.serving(80)], ["22223333", "2222"]);
+}
+
+#[test]
+fn a_further_update_that_waits_keeps_the_old_version() {
+    let mut rig = Rig::ready(blue_green);
+    // The old tasks become the younger ones of their slots.
+    rig.crash("1");
+    rig.run(3);
+    rig.world.update(1, |spec| {
+        spec.task.containers[0].image = "3".to_owned();
+        spec.depends_on = vec![Dependency {
+            service: "db".to_owned(),
+            condition: Condition::Healthy,
+        }];
+    });
+    rig.run(5);
+    assert_eq!([rig.images(), rig.serving(80)], ["1111", "1111"]);
+}
+
+#[test]
+fn records_of_counts_do_not_make_an_update_stale() {
+    let mut rig = Rig::ready(canary);
+    let expected = rig.service().version;
+    rig.count((0, 40), (0, 120));
+    rig.run(40);
+    let release = rig.service().release().unwrap();
+    assert_eq!((release.counts.new.requests, release.is_warm), (40, true));
+    rig.world.ok(Command::RollbackService {
+        id: service_id(1),
+        expected,
+        message: "by hand".to_owned(),
+    });
+}
+
+#[test]
+fn a_promotion_by_hand_records_the_latest_counts() {
+    let mut rig = Rig::ready(canary);
+    rig.count((0, 1), (0, 3));
+    rig.count((0, 40), (0, 120));
+    assert_eq!(rig.promote(), Ok(true));
+    assert_eq!(warning(rig.service()), None);
+}
+
+#[test]
+fn a_quiet_service_whose_versions_both_fail_is_switched_back_once() {
+    let mut rig = Rig::ready(blue_green);
+    rig.count((2, 2), (0, 0));
+    assert_eq!(rig.phase(), Some(ReleasePhase::Checking));
+    rig.count((0, 0), (1, 1));
+    rig.run(32);
+    rig.count((2, 2), (0, 0));
+    assert_eq!(rig.phase(), Some(ReleasePhase::Baking));
+}
+
+#[test]
+fn the_warm_up_leaves_half_of_the_bake_time() {
+    let mut rig = Rig::ready(|spec| {
+        canary(spec);
+        spec.release.warm_up = Some(BAKE * 2);
+    });
+    rig.run(BAKE.as_secs() / 2);
+    assert!(endpoints::derive(&rig.world.state).splits[0].is_timed);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! When an update begins with a release, and where further tasks of the old version come from.
 
-use crate::model::{Service, ServiceSpec, Task, TaskState, Version};
+use crate::model::{ReleasePhase, Service, ServiceSpec, Task, TaskState, Version};
 use crate::state::State;
 
 /// The version of a running task that a release can be compared with, and can return to. Without one, nothing needs
@@ -15,6 +15,21 @@ pub(crate) fn stable_version(state: &State, service: &Service) -> Option<Version
     };
     let tasks = state.tasks_of(&service.id).filter(is_stable);
     tasks.map(|task| task.spec_version).max()
+}
+
+/// Whether a release has chosen the current specification, and its update only waits for the other tasks to stop. An update
+/// that begins meanwhile needs that specification as its old version, or it would have no release.
+pub(crate) fn has_settled(state: &State, service: &Service) -> bool {
+    match service.release().map(|release| release.phase) {
+        Some(ReleasePhase::Withdrawn) => true,
+        Some(ReleasePhase::Promoted) => {
+            let mut tasks = state.tasks_of(&service.id);
+            service.is_updating()
+                && service.spec.release.percent().is_some()
+                && !tasks.any(|task| task.is_member() && service.is_outdated(task))
+        }
+        _ => false,
+    }
 }
 
 /// The specification for a new task of an earlier version, if a release keeps that version.

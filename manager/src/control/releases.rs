@@ -1,5 +1,7 @@
 //! The service `Releases`, answered by the leader.
 
+use std::time::Instant;
+
 use swarmlet_core::release;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
@@ -17,7 +19,8 @@ impl Releases for ControlService {
         let request = request.into_inner();
         let make = |state: &State| {
             let service = resolve::service(state, &request.id)?;
-            let command = release::promote(state, service, self.raft.now())
+            let heard = self.volatile.counted(Instant::now());
+            let command = release::promote(state, service, &heard, self.raft.now())
                 .map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
             Ok((command, service.id.to_string()))
         };

@@ -10,7 +10,7 @@ use futures_util::{Stream, stream};
 use tokio::sync::watch;
 use tonic::Status;
 
-use swarmlet_core::model::{NodeId, NodeState, Service, ServiceId, TaskId, Version};
+use swarmlet_core::model::{NodeId, NodeState, Service, ServiceId, TaskId, Timestamp, Version};
 use swarmlet_core::orchestrator;
 use swarmlet_core::state::{Mark, State};
 use swarmlet_proto::convert::task_without_spec;
@@ -74,7 +74,8 @@ impl Watch {
 /// What the client has been sent.
 #[derive(Default)]
 pub(super) struct Told {
-    service: Option<Version>,
+    /// The version of the service, and when the counts of its release were recorded.
+    service: Option<(Version, Option<Timestamp>)>,
     mark: Mark,
     tasks: BTreeMap<TaskId, Version>,
     /// Nodes of the tasks, including removed tasks.
@@ -98,7 +99,8 @@ impl Told {
             news.removed = true;
             return Some(news);
         };
-        if self.service.replace(service.version) != Some(service.version) {
+        let seen = (service.version, service.release().map(|it| it.counted_at));
+        if self.service.replace(seen) != Some(seen) {
             news.service = Some(shown(service));
         }
         let mark = state.mark_of(id);

@@ -290,7 +290,7 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         4 => warm_up: Duration = (Duration::from_secs(30)) {
             flag: "warm-up", schema: 2,
-            help: "First part of the bake time, in which slow answers do not count",
+            help: "First part of the bake time, at most half of it, in which slow answers do not count",
         }
         5 => promote: Promotion = (Promotion::Auto) {
             flag: "promote", value_name: "MODE", schema: 2,
