@@ -21,6 +21,7 @@
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |
 //! | one of its `pre_start` steps fails | at once |
+//! | one of its `pre_start` steps does not end | the progress deadline of its updates |
 //!
 //! Jobs, and services whose completion others wait for, converge once all their tasks have completed. A job with
 //! triggers converges at once.

@@ -114,11 +114,13 @@ pub(super) fn assign(
     let node = state
         .node(node_id)
         .ok_or_else(|| Rejection::NodeNotFound(node_id.clone()))?;
-    if let Err(obstacle) = placement::check(state, node, task) {
+    let misfit = placement::check(state, node, task).err();
+    let misfit = misfit.map(|obstacle| obstacle.to_string());
+    if let Some(reason) = misfit.or_else(|| rules::sole_writer::obstacle(state, task)) {
         return Err(Rejection::DoesNotFit {
             task: id.clone(),
             node: node_id.clone(),
-            reason: obstacle.to_string(),
+            reason,
         });
     }
     let generic_names = placement::generic_names(state, node, task);

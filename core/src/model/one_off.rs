@@ -27,11 +27,14 @@ pub struct OneOff {
 }
 
 impl OneOff {
-    /// A label of the job's container, with the value [`RUN`](Self::RUN) or [`STEP`](Self::STEP).
+    /// A label of the job's container, with one of the values below.
     pub const LABEL: &str = "swarmlet.one-off";
 
     /// The container belongs to `swarmlet run`.
     pub const RUN: &str = "run";
+
+    /// The same without a command: the container runs the program of its service.
+    pub const SOLE_RUN: &str = "sole-run";
 
     /// The container belongs to a `pre_start` step.
     pub const STEP: &str = "pre-start";
@@ -105,8 +108,17 @@ impl TaskSpec {
     /// Whether its container may run only while the client of `swarmlet run` is attached to it.
     #[must_use]
     pub fn needs_client(&self) -> bool {
-        let label = self.container().and_then(|it| it.labels.get(OneOff::LABEL));
-        label.is_some_and(|value| value == OneOff::RUN)
+        matches!(self.one_off_kind(), Some(OneOff::RUN | OneOff::SOLE_RUN))
+    }
+
+    /// Whether it belongs to a `swarmlet run` without a command, which must be the only writer of its data.
+    pub(crate) fn is_sole_writer(&self) -> bool {
+        self.one_off_kind() == Some(OneOff::SOLE_RUN)
+    }
+
+    fn one_off_kind(&self) -> Option<&str> {
+        let label = self.container()?.labels.get(OneOff::LABEL);
+        label.map(String::as_str)
     }
 }
 

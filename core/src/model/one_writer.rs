@@ -73,6 +73,14 @@ impl TaskSpec {
         paths.map(|mount| mount.source.as_str())
     }
 
+    /// The mounts through which a task writes to named volumes and to data directories of its host. People try
+    /// databases in a directory below `/tmp`.
+    pub(crate) fn written_data(&self) -> impl Iterator<Item = &Mount> {
+        let is_data = |mount: &&Mount| !mount.is_of_the_host() || mount.source.starts_with("/tmp/");
+        let mounts = self.containers.iter().flat_map(|one| &one.mounts);
+        mounts.filter(|mount| mount.is_written()).filter(is_data)
+    }
+
     /// The mounts through which a task writes to data that a task on another node may use.
     fn shared_data(&self) -> impl Iterator<Item = &Mount> {
         let mounts = self.containers.iter().flat_map(|one| &one.mounts);
@@ -92,6 +100,19 @@ impl Task {
         let theirs = || other.spec.shared_data().map(|mount| other.storage(mount));
         let mut own = self.spec.shared_data();
         let mount = own.find(|mount| theirs().any(|place| place == self.storage(mount)))?;
+        Some(self.expand(&mount.describe()))
+    }
+
+    /// The same for all volumes and data directories, as if both tasks had the same node.
+    pub(crate) fn data_written_with(&self, other: &Self) -> Option<String> {
+        let is_theirs = |mount: &&Mount| {
+            other.spec.written_data().any(|it| {
+                // A volume that exists is used by its name, with the options that it was created with.
+                other.expand(&it.source) == self.expand(&mount.source)
+                    || (it.may_be_shared() && other.storage(it) == self.storage(mount))
+            })
+        };
+        let mount = self.spec.written_data().find(is_theirs)?;
         Some(self.expand(&mount.describe()))
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::model::{
     Availability, Constraint, ContainerSpec, EndpointMode, HealthCheck, HealthTest, ModeKind,
-    NAMESPACE_LABEL, NodeId, OneOff, OneOffCommand, Part, Placeholder, RestartCondition,
+    MountKind, NAMESPACE_LABEL, NodeId, OneOff, OneOffCommand, Part, Placeholder, RestartCondition,
     RestartPolicy, Service, ServiceId, ServiceSpec, TaskSpec, template,
 };
 use crate::state::State;
@@ -33,9 +33,12 @@ pub(super) fn job(
 ) -> ServiceSpec {
     let mut task = task(state, parent);
     if let Some(container) = task.containers.first_mut() {
-        let mut kind = OneOff::RUN;
+        let kind = match step {
+            Some(_) => OneOff::STEP,
+            None if command.names_program() => OneOff::RUN,
+            None => OneOff::SOLE_RUN,
+        };
         if step.is_some() {
-            kind = OneOff::STEP;
             container.entrypoint.clear();
             container.args.clear();
         }
@@ -44,9 +47,8 @@ pub(super) fn job(
         bind_all(container, parent);
     }
     let mut mode = ModeKind::ReplicatedJob;
-    if let Some(node) = home(state, parent) {
-        let constraints = &mut task.placement.constraints;
-        constraints.extend(format!("node.id=={node}").parse::<Constraint>().ok());
+    if let Some(constraint) = pin(state, parent) {
+        task.placement.constraints.push(constraint);
         // Other modes would tie the names of the node's volumes to this node.
         if parent.spec.mode.is_global() {
             mode = ModeKind::GlobalJob;
@@ -96,10 +98,16 @@ fn task(state: &State, parent: &Service) -> TaskSpec {
     task
 }
 
+/// The constraint that keeps a job on the [`home`] of its parent.
+pub(super) fn pin(state: &State, parent: &Service) -> Option<Constraint> {
+    format!("node.id=={}", home(state, parent)?).parse().ok()
+}
+
 /// The node of a task of the parent, if the parent's data is in places that the scheduler does not know: in paths of the
 /// host, or in the volumes of a global service.
 pub(super) fn home<'a>(state: &'a State, parent: &Service) -> Option<&'a NodeId> {
-    if !parent.spec.mode.is_global() && parent.spec.task.written_paths().next().is_none() {
+    let mut data = parent.spec.task.written_data();
+    if !parent.spec.mode.is_global() && !data.any(|mount| mount.kind == MountKind::Bind) {
         return None;
     }
     let tasks = state.tasks_of(&parent.id);

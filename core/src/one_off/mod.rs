@@ -21,6 +21,8 @@
 //! - A service has at most one step with a live task, and step N starts only after step N-1 has completed.
 //! - No task of a new version starts before all its steps have completed. A rollback runs no step.
 //! - The command of a run starts at most once: a second task of its job finds no client.
+//! - A run without a command is the only writer of its data, but for runs with a command (`rules/sole_writer.rs`).
+//! - A canary or blue-green update starts its new tasks after the steps, and keeps the old ones meanwhile.
 //! - A job is removed together with its parent.
 //!
 //! # Failures
@@ -28,6 +30,7 @@
 //! | event | step | run |
 //! |---|---|---|
 //! | the command fails or cannot start | old tasks keep serving; the next deployment runs all steps again | the client gets the code or the reason |
+//! | the command hangs | the deployment fails at the progress deadline; the step continues | the user ends the client |
 //! | the client ends | no effect | the node stops the container, or does not start it |
 //! | the client's manager stops | no effect | the same |
 //! | the node's daemon restarts | no effect | the new daemon stops the container |
@@ -62,10 +65,12 @@ pub(crate) fn clean_up(state: &State, job: &Service, now: Timestamp) -> Option<C
     is_over.then(|| Command::RemoveService { id: job.id.clone() })
 }
 
-/// When [`clean_up`] may decide otherwise only because time passes.
+/// When a step becomes overdue, or [`clean_up`] may decide otherwise only because time passes.
 pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
     state.services().filter_map(|job| {
-        let one_off = job.spec.one_off.as_ref()?;
+        let Some(one_off) = &job.spec.one_off else {
+            return steps::due(state, job).map(|(_, at)| at);
+        };
         match one_off.step {
             Some(_) => steps::kept_until(state, state.service(&one_off.parent)?, job),
             None => run::kept_until(state, job),

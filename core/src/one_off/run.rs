@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::inherit;
 use crate::model::{
-    InvalidSpec, LogDriver, Mount, MountKind, OneOffCommand, Service, ServiceId, ServiceSpec, Task,
-    TaskState, Timestamp,
+    InvalidSpec, LogDriver, Mount, OneOffCommand, Service, ServiceId, ServiceSpec, Task, TaskState,
+    Timestamp,
 };
 use crate::state::State;
 
@@ -108,18 +108,13 @@ pub fn run(
 }
 
 /// A task that writes to a volume or to a data directory of the job, with the name of that data. Tasks that have yet to
-/// start count, too.
+/// start count, too. `rules/sole_writer.rs` covers those that are created later.
 fn writer<'a>(state: &'a State, job: &ServiceSpec) -> Option<(&'a Task, String)> {
     let containers = job.task.containers.iter();
     let own: Vec<&Mount> = containers.flat_map(|one| &one.mounts).collect();
     let mut live = state.tasks().filter(|task| task.is_live());
     live.find_map(|task| {
-        let is_data = |mount: &&Mount| match mount.kind {
-            MountKind::Bind => task.spec.written_paths().any(|path| path == mount.source),
-            MountKind::Volume | MountKind::Tmpfs => mount.is_written(),
-        };
-        let mounts = task.spec.containers.iter().flat_map(|one| &one.mounts);
-        mounts.filter(is_data).find_map(|mount| {
+        task.spec.written_data().find_map(|mount| {
             let source = inherit::bind(&mount.source, &task.service, &task.service_name);
             let mut own = own.iter();
             let same = own.find(|it| it.kind == mount.kind && it.source == source)?;

@@ -106,12 +106,43 @@ pub(crate) fn start_next(state: &State, service: &Service, random: &mut Random) 
     })
 }
 
-/// Pauses the update of a service whose step has failed, or rolls it back. The failure action `continue` pauses it as well.
-pub(crate) fn give_up(state: &State, service: &Service) -> Option<Command> {
+/// The step that a service waits for, if it has run for longer than the progress deadline. Such a step is not stopped.
+pub(crate) fn overdue<'a>(
+    state: &'a State,
+    service: &Service,
+    now: Timestamp,
+) -> Option<Failed<'a>> {
+    let (task, _) = due(state, service).filter(|(_, at)| *at <= now)?;
+    let seconds = service.spec.update.progress_deadline().as_secs();
+    let job = &task.service_name;
+    Some(Failed {
+        reason: format!(
+            "pre_start step {job} has not ended within {seconds} s, and still runs: wait for it, or stop it with \
+             `swarmlet service rm {job}`; x-update-progress-deadline sets this limit"
+        ),
+        task: Some(task),
+    })
+}
+
+/// The running task of the step that a service waits for, and when it becomes [`overdue`].
+pub(super) fn due<'a>(state: &'a State, service: &Service) -> Option<(&'a Task, Timestamp)> {
+    let (Pending::Running(job) | Pending::Behind(job)) = pending(state, service)? else {
+        return None;
+    };
+    let limit = service.spec.update.progress_deadline();
+    let runs = |task: &&Task| task.is_member() && task.status.state == TaskState::Running;
+    let task = state.tasks_of(&job.id).find(runs)?;
+    (!limit.is_zero() && !job.removing).then(|| (task, task.status.at.after(limit)))
+}
+
+/// Pauses the update of a service whose step has failed or is overdue, or rolls it back. The failure action `continue`
+/// pauses it as well.
+pub(crate) fn give_up(state: &State, service: &Service, now: Timestamp) -> Option<Command> {
     let status = service.update_status.as_ref();
     status.filter(|status| status.state == UpdateState::Updating)?;
-    let Pending::Failed(Failed { reason, .. }) = pending(state, service)? else {
-        return None;
+    let Failed { reason, .. } = match pending(state, service)? {
+        Pending::Failed(failed) => failed,
+        _ => overdue(state, service, now)?,
     };
     let (id, expected) = (service.id.clone(), service.version);
     let is_wanted = service.spec.update.failure_action() == FailureAction::Rollback;
@@ -159,13 +190,23 @@ pub(super) fn kept_until(state: &State, parent: &Service, job: &Service) -> Opti
     // To stop a migration halfway could be worse than to let it finish.
     let has_begun =
         |task: &Task| task.is_member() && task.is_live() && task.status.state > TaskState::Ready;
-    if (is_current && (parent.waiting || has_completed(state, job)))
+    let is_needed = parent.waiting && !is_stranded(state, parent, job);
+    if (is_current && (is_needed || has_completed(state, job)))
         || state.tasks_of(&job.id).any(has_begun)
     {
         return None;
     }
     let failed = failed_task(state, job).filter(|_| !parent.waiting);
     Some(failed.map_or(job.created_at, |task| task.status.at.after(FAILED_KEPT_FOR)))
+}
+
+/// Whether a step waits for a node that its parent has left. Its next job gets the parent's new node.
+fn is_stranded(state: &State, parent: &Service, job: &Service) -> bool {
+    let constraints = &job.spec.task.placement.constraints;
+    let is_placed = |task: &Task| task.is_live() && task.node.is_some();
+    inherit::pin(state, parent).is_some_and(|pin| !constraints.contains(&pin))
+        && !state.tasks_of(&job.id).any(is_placed)
+        && failed_task(state, job).is_none()
 }
 
 fn name(service: &Service, number: u32) -> String {

@@ -88,7 +88,7 @@ pub fn reconcile(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
             pass.decisions.push(command.into());
             continue;
         }
-        if let Some(command) = dependencies::run_steps(state, service, &mut pass.random) {
+        if let Some(command) = dependencies::run_steps(state, service, now, &mut pass.random) {
             pass.decisions.push(command.into());
         }
         if let Some(command) = dependencies::advance(state, service) {

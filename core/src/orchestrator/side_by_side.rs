@@ -6,7 +6,7 @@
 
 use super::reconcile_slot::{remove, start};
 use super::slot::{self, Slot};
-use super::{Pass, ports, reap, restart};
+use super::{Pass, fallback, ports, reap, restart};
 use crate::apply::update::rollback_spec;
 use crate::model::{NodeState, Release, Service, Task, TaskState, Timestamp, Version};
 use crate::notices;
@@ -37,6 +37,8 @@ pub(super) fn reconcile(
     // Something that the old version needs may have been removed.
     let stable = rollback_spec(pass.state, service).is_ok();
     let stable = stable.then_some(release.stable);
+    let earlier = || fallback::version(pass.state, service, pass.now);
+    let stable = stable.or_else(|| service.waiting.then(earlier).flatten());
     let has_new = |slot: &Slot<'_>| slot.members().any(|task| !service.is_outdated(task));
     let paired = slots.kept.iter().filter(|(_, slot)| has_new(slot)).count();
     let replicas = service.spec.mode.replicas().unwrap_or(0);

@@ -24,6 +24,7 @@ pub(crate) mod private_ports;
 pub(crate) mod release;
 mod run;
 pub(crate) mod slot;
+pub(crate) mod sole_writer;
 #[cfg(test)]
 mod tests;
 mod version;

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 use super::eligible::wanted;
 use crate::command::Command;
-use crate::model::{Condition, Dependency, Service, ServiceId, Task, TaskState};
+use crate::model::{Condition, Dependency, Service, ServiceId, Task, TaskState, Timestamp};
 use crate::one_off::steps;
 use crate::random::Random;
 use crate::restart_policy::is_over;
@@ -38,11 +38,16 @@ pub(crate) fn advance(state: &State, service: &Service) -> Option<Command> {
 }
 
 /// Starts the next `pre_start` step of a service whose dependencies are all ready, or ends the update of a failed step.
-pub(crate) fn run_steps(state: &State, service: &Service, random: &mut Random) -> Option<Command> {
+pub(crate) fn run_steps(
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+    random: &mut Random,
+) -> Option<Command> {
     if !service.waiting || service.spec.pre_start.is_empty() {
         return None;
     }
-    match steps::give_up(state, service) {
+    match steps::give_up(state, service, now) {
         None if unready(state, service).is_none() => steps::start_next(state, service, random),
         command => command,
     }

@@ -2,7 +2,7 @@
 //!
 //! The orchestrator orders the tasks of one slot (`Slot::has_writer`), and an agent those of one node. This module covers
 //! the rest: writers of other services and slots, and writers on a host that no longer reports. The new task stays
-//! pending, with the reason.
+//! pending, with the reason. The same applies around a `swarmlet run` without a command (`rules/sole_writer.rs`).
 //!
 //! | the earlier task | the new one |
 //! |---|---|
@@ -16,6 +16,7 @@
 use super::wait;
 use crate::decision::{Decision, Effect};
 use crate::model::{Node, NodeState, Service, Task};
+use crate::rules::sole_writer;
 use crate::state::State;
 
 /// Returns the tasks of a group that may be placed, and records why the others wait.
@@ -25,12 +26,13 @@ pub(super) fn admit<'a>(
     decisions: &mut Vec<Decision>,
 ) -> Vec<&'a Task> {
     let service = tasks.first().and_then(|task| state.service(&task.service));
-    if !service.is_some_and(Service::has_one_writer) {
-        return tasks;
-    }
-    let earlier: Vec<Writer<'_>> = state.tasks().filter_map(|one| writer(state, one)).collect();
+    let earlier: Vec<Writer<'_>> = match service.is_some_and(Service::has_one_writer) {
+        true => state.tasks().filter_map(|one| writer(state, one)).collect(),
+        false => Vec::new(),
+    };
     tasks.retain(|task| {
-        let Some(reason) = earlier.iter().find_map(|writer| writer.blocks(task)) else {
+        let reason = earlier.iter().find_map(|writer| writer.blocks(task));
+        let Some(reason) = reason.or_else(|| sole_writer::obstacle(state, task)) else {
             return true;
         };
         decisions.extend(wait(task, reason, Effect::HeldBack));

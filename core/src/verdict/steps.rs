@@ -6,10 +6,11 @@ use crate::model::{Failure, Service};
 use crate::one_off::steps::{self, Pending};
 
 impl Case<'_> {
-    /// Why the steps of a service will not complete. As a job, a step may take any time.
+    /// Why the steps of a service will not complete.
     pub(super) fn failed_step(&self, service: &Service) -> Option<Failure> {
         let name = &service.spec.name;
-        let failed = match steps::pending(self.state, service) {
+        let overdue = steps::overdue(self.state, service, self.now).map(Pending::Failed);
+        let failed = match overdue.or_else(|| steps::pending(self.state, service)) {
             Some(Pending::Failed(failed)) => failed,
             Some(Pending::Running(job)) => {
                 let tally = Tally::of(self.state, job, Aim::Tasks);

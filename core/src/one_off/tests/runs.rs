@@ -184,3 +184,107 @@ fn a_long_name_stays_valid() {
     let world = running(|spec| spec.name = "w".repeat(63));
     assert_eq!(derived(&world, &command("sh")).unwrap().name.len(), 63);
 }
+
+/// `web` has this mount, and is scaled to zero.
+fn stopped(mount: Mount) -> World {
+    let mut world = mounting(mount);
+    world.scale(1, 0);
+    world.settle();
+    reach(&mut world, "web", TaskState::Shutdown);
+    world
+}
+
+/// The job of a run without a command.
+fn bare(world: &World, name: &str) -> ServiceSpec {
+    ServiceSpec {
+        name: name.to_owned(),
+        ..derived(world, &OneOffCommand::default()).unwrap()
+    }
+}
+
+/// The services whose live tasks have a node.
+fn writers(world: &World) -> Vec<&str> {
+    let tasks = world.state.tasks();
+    let placed = tasks.filter(|task| task.is_live() && task.node.is_some());
+    placed.map(|task| task.service_name.as_str()).collect()
+}
+
+fn kinds_of_data() -> [Mount; 5] {
+    [
+        volume("data"),
+        volume("{{.Service.Name}}-{{.Task.Slot}}"),
+        path("/srv/data"),
+        path("/srv/{{.Node.Hostname}}"),
+        path("/tmp/data"),
+    ]
+}
+
+#[test]
+fn of_two_simultaneous_runs_without_a_command_one_waits() {
+    for mount in kinds_of_data() {
+        let mut world = stopped(mount);
+        let [one, two] = ["one", "two"].map(|name| bare(&world, name));
+        world.create(8, one);
+        world.create(9, two);
+        world.settle();
+        let [first] = writers(&world)[..] else {
+            panic!("{:?}", world.lines());
+        };
+        let (first, second) = match first {
+            "one" => ("one", "two"),
+            _ => ("two", "one"),
+        };
+        let reason = task_of(&world, second).status.error.unwrap();
+        assert!(reason.ends_with("must be the only writer"), "{reason}");
+        reach(&mut world, first, TaskState::Complete);
+        assert_eq!(writers(&world), [second]);
+    }
+}
+
+#[test]
+fn a_service_waits_until_the_run_of_its_program_has_stopped() {
+    for mount in kinds_of_data() {
+        let mut world = stopped(mount);
+        world.create(8, bare(&world, "one"));
+        world.settle();
+        reach(&mut world, "one", TaskState::Running);
+        world.scale(1, 1);
+        world.settle();
+        assert_eq!(writers(&world), ["one"]);
+        let waiting = task_of(&world, "web");
+        let reason = waiting.status.error.unwrap();
+        assert!(reason.ends_with("`swarmlet service rm one`"), "{reason}");
+
+        // A leader that has not seen the run is refused.
+        let refusal = world.refusal(Command::AssignTask {
+            id: waiting.id,
+            expected: waiting.version,
+            node: task_of(&world, "one").node.unwrap(),
+        });
+        assert!(refusal.contains(&reason), "{refusal}");
+
+        let client = start(&mut world);
+        assert!(task_of(&world, &client).node.is_some(), "it has a command");
+        reach(&mut world, &client, TaskState::Complete);
+
+        world.ok(Command::RemoveService { id: service_id(8) });
+        world.settle();
+        assert_eq!(writers(&world), ["one"], "it still stops");
+        reach(&mut world, "one", TaskState::Shutdown);
+        assert_eq!(writers(&world), ["web"]);
+    }
+}
+
+#[test]
+fn a_run_without_a_command_gives_way_to_a_service_that_starts_at_the_same_time() {
+    for mount in kinds_of_data() {
+        let mut world = stopped(mount);
+        world.create(8, bare(&world, "one"));
+        world.scale(1, 1);
+        world.settle();
+        assert_eq!(writers(&world), ["web"]);
+        world.pass(PLACE_WITHIN);
+        world.settle();
+        assert!(jobs(&world).is_empty());
+    }
+}

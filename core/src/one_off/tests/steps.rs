@@ -277,3 +277,132 @@ fn invalid_steps_are_refused_with_their_number() {
         "pre_start runs on one node",
     );
 }
+
+#[test]
+fn a_step_that_hangs_fails_the_deployment_and_is_stopped_only_by_the_user() {
+    let mut world = serving();
+    release(&mut world, "v2");
+    reach(&mut world, FIRST, TaskState::Running);
+    let hanging = task_of(&world, FIRST);
+    world.pass(Duration::from_secs(599));
+    world.settle();
+    assert_eq!(failure(&world, 1), None);
+    world.now = deadlines(&world.state).next().unwrap();
+    // A corrected version cannot start its steps either.
+    for image in ["v2", "v3"] {
+        release(&mut world, image);
+        let reason = failure(&world, 1).unwrap();
+        assert!(reason.contains("has not ended within 600 s"), "{reason}");
+        assert_eq!(update_state(&world), Some(UpdateState::Paused));
+        assert_eq!(task_of(&world, FIRST), hanging);
+    }
+    let id = hanging.service;
+    world.ok(Command::RemoveService { id });
+    world.settle();
+    reach(&mut world, FIRST, TaskState::Shutdown);
+    assert!(jobs(&world).is_empty());
+    assert_eq!(placed(&world), ["whoami", "whoami"]);
+
+    release(&mut world, "v3");
+    reach(&mut world, FIRST, TaskState::Complete);
+    assert!(placed(&world).contains(&"v3".to_owned()));
+}
+
+#[test]
+fn a_step_follows_its_service_from_a_lost_node() {
+    let mut service = spec("web", 1);
+    service.task.containers[0].mounts = vec![Mount {
+        kind: MountKind::Bind,
+        ..volume("/mnt/shared")
+    }];
+    let mut world = World::new(2);
+    world.create(1, service);
+    world.settle();
+    world.run_all();
+    world.update(1, |spec| spec.pre_start = vec![command("migrate")]);
+    world.settle();
+    reach(&mut world, FIRST, TaskState::Running);
+    let id = task_of(&world, FIRST).node.unwrap();
+    let lost = Some(id.clone());
+    let (state, message) = (NodeState::Down, String::new());
+    world.ok(Command::ReportNode { id, state, message });
+    world.settle();
+    let node = task_of(&world, FIRST).node;
+    assert!(node.is_some() && node != lost, "{:?}", world.lines());
+}
+
+/// Four tasks of `web` serve a port, and the step of an update with a release has begun.
+fn releasing(edit: fn(&mut ServiceSpec)) -> World {
+    let mut service = spec("web", 4);
+    service.ports = vec![ingress(80, 80)];
+    let mut world = World::new(2);
+    world.create(1, service);
+    world.settle();
+    world.run_all();
+    world.pass(Duration::from_secs(60));
+    world.update(1, |spec| {
+        spec.pre_start = vec![command("migrate")];
+        spec.task.containers[0].image = "v2".to_owned();
+        edit(spec);
+    });
+    world.settle();
+    assert!(web(&world).undecided_release().is_some());
+    world
+}
+
+const RELEASES: [fn(&mut ServiceSpec); 2] = [
+    |spec| spec.release.canary = "25%".parse().ok(),
+    |spec| spec.release.strategy = Some(crate::model::UpdateStrategy::BlueGreen),
+];
+
+#[test]
+fn a_release_starts_its_tasks_and_its_clock_after_the_steps() {
+    let heard = crate::release::Heard {
+        counted: Vec::new(),
+        leader_for: Duration::from_secs(3600),
+    };
+    for (edit, new) in RELEASES.into_iter().zip([1, 4]) {
+        let mut world = releasing(edit);
+        reach(&mut world, FIRST, TaskState::Failed);
+        assert_eq!(failure(&world, 1).as_deref(), Some(FAILED));
+        reach(&mut world, "web", TaskState::Failed);
+        world.pass(Duration::from_secs(60));
+        world.settle();
+        world.run_all();
+        assert_eq!(placed(&world), ["whoami"; 4]);
+
+        release(&mut world, "v2");
+        world.pass(Duration::from_secs(3600));
+        assert!(crate::release::advance(&world.state, &heard, world.now).is_empty());
+        assert_eq!(placed(&world), ["whoami"; 4]);
+        reach(&mut world, FIRST, TaskState::Complete);
+        assert_eq!(
+            placed(&world),
+            [vec!["v2"; new], vec!["whoami"; 4]].concat()
+        );
+        assert!(crate::release::advance(&world.state, &heard, world.now).is_empty());
+    }
+}
+
+#[test]
+fn the_steps_of_a_further_update_keep_the_deployed_tasks_and_not_the_unproven_ones() {
+    for edit in RELEASES {
+        let mut world = releasing(edit);
+        reach(&mut world, FIRST, TaskState::Complete);
+        world.run_all();
+        // The tasks of the deployed version become the younger ones.
+        world.pass(Duration::from_secs(60));
+        for task in world.members() {
+            if task.service_name == "web" && web(&world).is_outdated(&task) {
+                world.report(&task.id, TaskState::Failed);
+            }
+        }
+        world.settle();
+        world.pass(Duration::from_secs(60));
+        world.settle();
+        world.run_all();
+        release(&mut world, "v3");
+        reach(&mut world, FIRST, TaskState::Failed);
+        assert_eq!(placed(&world), ["whoami"; 4]);
+    }
+}
