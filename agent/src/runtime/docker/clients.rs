@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bollard::errors::Error;
-use bollard::query_parameters::{ResizeContainerTTYOptionsBuilder, WaitContainerOptions};
+use bollard::query_parameters::{
+    InspectContainerOptions, ResizeContainerTTYOptionsBuilder, WaitContainerOptions,
+};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::StreamExt;
 use swarmlet_core::model::{Task, TaskId};
@@ -18,7 +20,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::attach::{self, Input, Output};
-use super::{CALL_DEADLINE, DockerRuntime, root_cause};
+use super::{CALL_DEADLINE, DockerRuntime, read_ahead, root_cause};
 use crate::runtime::RuntimeError;
 use crate::runtime::exec::{ExecProcess, Execution, TerminalSize};
 
@@ -123,6 +125,12 @@ impl DockerRuntime {
                 () = ended.closed() => {}
             }
         });
+        let (runtime, container) = (self.clone(), id.to_owned());
+        let output = read_ahead::until(output, async move {
+            if let Some(pid) = runtime.main_pid(&container).await {
+                read_ahead::end_of(pid).await;
+            }
+        });
         let process = Box::new(MainProcess {
             runtime: self.clone(),
             id: id.to_owned(),
@@ -134,6 +142,13 @@ impl DockerRuntime {
             process,
         };
         self.clients.hand_over(task, execution)
+    }
+
+    /// The identifier of a container's main process: zero if it has ended, `None` if it is unknown.
+    async fn main_pid(&self, id: &str) -> Option<i64> {
+        let client = self.client(CALL_DEADLINE).ok()?;
+        let found = client.inspect_container(id, None::<InspectContainerOptions>);
+        found.await.ok()?.state?.pid
     }
 
     /// The engine sends the head of its answer at once, so the deadline does not limit the command.

@@ -32,6 +32,7 @@ mod observe;
 mod older_mounts;
 mod options;
 mod pulls;
+mod read_ahead;
 mod record;
 mod resolve;
 mod rotation;

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, LATER, check_refused};
 /// More than all buffers on the way hold together.
 const INPUT_BYTES: usize = 2 << 20;
 
-const OF_RUNS: &str = "--filter=label=swarmlet.one-off=run";
+const OF_RUNS: &str = "--filter=label=swarmlet.one-off";
 
 /// Three hosts with the image `peer`. Only the first is a manager.
 fn cluster() -> Result<Cluster> {
@@ -143,10 +143,10 @@ impl Drop for Client {
     }
 }
 
-/// Starts a second server. Returns once its container runs on `home`, with the identifier of that container.
-fn second_server(manager: &Host, home: &Host) -> Result<(Client, String)> {
+/// Starts a server in a run. Returns once its container runs on `home`, with the identifier of that container.
+fn server(manager: &Host, home: &Host, words: &[&str]) -> Result<(Client, String)> {
     let mut command = manager.command(swarmlet_binary()?);
-    command.args(["run", "shop_web", "serve", "80"]);
+    command.args(["run", "shop_web"]).args(words);
     let client = Client(command.stdin(Stdio::null()).spawn()?);
     let container = wait_until(LATER, "the container of the run", || {
         let found = home.docker(&["ps", "--quiet", OF_RUNS])?.success()?;
@@ -183,18 +183,43 @@ fn a_run_has_a_terminal_and_leaves_nothing_behind() -> Result<()> {
     terminals_work(manager)?;
     nothing_is_left(&cluster)?;
 
-    let (client, container) = second_server(manager, home)?;
+    let (client, container) = server(manager, home, &["serve", "80"])?;
     a_run_is_no_replica(&cluster, &container)?;
     drop(client);
     nothing_is_left(&cluster).context("after the client was killed")?;
 
-    let (client, _) = second_server(manager, home)?;
+    let (client, _) = server(manager, home, &["serve", "80"])?;
     cluster.kill_daemon(home)?;
     drop(client);
     cluster.start_daemon(home)?;
     nothing_is_left(&cluster).context("after the client and the daemon were killed")?;
     ensure!(cluster.started()? == before, "the service was restarted");
-    Ok(())
+    the_service_waits_for_a_run_of_its_program(&cluster, home)
+}
+
+fn the_service_waits_for_a_run_of_its_program(cluster: &Cluster, home: &Host) -> Result<()> {
+    let manager = &cluster.hosts[0];
+    cluster.swarmlet(&["service", "scale", "shop_web=0"])?;
+    wait_until(LATER, "the end of the service's task", || {
+        let tasks = cluster.swarmlet(&["node", "ps", home.name()])?;
+        Ok((!tasks.contains("shop_web")).then_some(()))
+    })?;
+    let (client, _) = server(manager, home, &[])?;
+    check_refused(
+        &manager.swarmlet(&["run", "shop_web"])?,
+        1,
+        "writes to volume shop_data",
+    );
+    cluster.swarmlet(&["service", "scale", "--detach", "shop_web=1"])?;
+    wait_until(LATER, "the reason why the service waits", || {
+        let tasks = cluster.swarmlet(&["service", "ps", "--no-trunc", "shop_web"])?;
+        Ok(tasks
+            .contains("`swarmlet run` writes to volume shop_data")
+            .then_some(()))
+    })?;
+    drop(client);
+    cluster.wait_for_task("shop_web", "Running", "")?;
+    nothing_is_left(cluster)
 }
 
 #[test]
