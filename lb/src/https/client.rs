@@ -20,7 +20,9 @@ use tokio::{
 use super::{
     Front, Gate,
     handshake::{self, Protocol},
-    lock, session, tunnel,
+    lock,
+    seldom::seldom,
+    session, tunnel,
     wire::{Stream, Wire},
     worker::Worker,
 };
@@ -160,11 +162,12 @@ impl Client {
             }
         };
         let end = tokio::select! {
-            end = served => end,
-            () = self.shed.notified() => {
+            biased;
+            () = seldom(self.shed.notified()) => {
                 port.count_shed();
                 End::Shed
             }
+            end = served => end,
         };
         if end == End::Closed {
             wire.linger().await;

@@ -21,8 +21,8 @@ pub(super) struct Exchange {
     begun: Instant,
     route: Option<Arc<Port>>,
     sent: Option<(Arc<Endpoint>, Instant)>,
-    /// The endpoint's status and latency.
-    answer: Option<(u16, Duration)>,
+    /// The endpoint's status, and when it arrived.
+    answer: Option<(u16, Instant)>,
     /// The status and latency that the client sees.
     reply: Option<(u16, Duration)>,
     has_failed: bool,
@@ -65,8 +65,8 @@ impl Exchange {
     }
 
     /// If a request is repeated, only its last endpoint counts.
-    pub(super) fn note_sent(&mut self, endpoint: &Arc<Endpoint>) {
-        self.sent = Some((Arc::clone(endpoint), Instant::now()));
+    pub(super) fn note_sent(&mut self, endpoint: &Arc<Endpoint>, at: Instant) {
+        self.sent = Some((Arc::clone(endpoint), at));
     }
 
     /// Takes back [`Exchange::note_sent`]: the endpoint had closed the kept connection.
@@ -75,12 +75,17 @@ impl Exchange {
     }
 
     pub(super) fn note_answer(&mut self, status: StatusCode) {
-        let latency = self.sent.as_ref().map(|(_, at)| at.elapsed());
-        self.answer = latency.map(|latency| (status.as_u16(), latency));
+        self.answer = Some((status.as_u16(), Instant::now()));
     }
 
     pub(super) fn note_reply(&mut self, status: StatusCode) {
-        self.reply = Some((status.as_u16(), self.begun.elapsed()));
+        self.reply = Some((status.as_u16(), self.since(self.begun)));
+    }
+
+    /// The time until the endpoint's answer, or until now if there is none.
+    fn since(&self, start: Instant) -> Duration {
+        let end = self.answer.map_or_else(Instant::now, |(_, at)| at);
+        end.duration_since(start)
     }
 
     /// See [`Finished::has_failed`].
@@ -94,7 +99,7 @@ impl Drop for Exchange {
         if let Some((endpoint, at)) = &self.sent {
             endpoint.note_request(Finished {
                 status: self.answer.map(|(status, _)| status),
-                latency: self.answer.map_or_else(|| at.elapsed(), |(_, took)| took),
+                latency: self.since(*at),
                 has_failed: self.has_failed,
             });
         }

@@ -1,13 +1,13 @@
 //! Answers one HTTP request.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::{
     Request, Response, StatusCode, Uri, Version,
     body::{Body, Incoming},
-    header::{CONNECTION, HeaderValue, LOCATION, UPGRADE},
+    header::{CONNECTION, HeaderValue, LOCATION, SEC_WEBSOCKET_KEY, UPGRADE},
     http::{request, uri::Authority},
     upgrade::OnUpgrade,
 };
@@ -22,6 +22,7 @@ use super::{
     pool::Link,
     refusal::Refusal,
     session::{Session, Upgrade},
+    spelling,
     target::{Route, Target},
 };
 use crate::{pages::Answer, port::Port, route::resolve};
@@ -82,11 +83,18 @@ async fn forward(
     }
     let upgrade = head.extensions.remove::<OnUpgrade>();
     let upgrade = upgrade.filter(|_| head.headers.contains_key(UPGRADE));
+    let is_websocket = head.headers.contains_key(SEC_WEBSOCKET_KEY);
+    if is_websocket {
+        spelling::for_websocket(&mut head.extensions);
+    }
     let (response, link) = send(session, port, Request::from_parts(head, body), exchange).await?;
     exchange.note_answer(response.status());
 
     let (mut head, body) = response.into_parts();
     headers::to_client(&mut head)?;
+    if is_websocket {
+        spelling::for_websocket(&mut head.extensions);
+    }
     if head.status != StatusCode::SWITCHING_PROTOCOLS {
         let mut body = Download::new(body, link, turn);
         if is_grpc && grpc::has_status(&head.headers) {
@@ -111,8 +119,10 @@ async fn forward(
 /// Finds the target of a request, and changes `uri` to what an endpoint of it gets.
 fn find(session: &Session, host: &Authority, uri: &mut Uri) -> Result<Target, Refusal> {
     // The port may have changed its kind since the client connected.
-    let front = session.client.gate.front();
-    let front = front.filter(|front| front.is_tls == session.client.is_tls);
+    let front = session.client.gate.front.load();
+    let front = front
+        .as_deref()
+        .filter(|front| front.is_tls == session.client.is_tls);
     let front = front.ok_or(Refusal::Misdirected)?;
     let path = resolve(uri.path());
     let target = front.target(host.host(), &path)?.clone();
@@ -189,7 +199,12 @@ async fn send(
             continue;
         };
         dial.end_wait();
-        exchange.note_sent(lease.endpoint());
+        let sent_at = if is_kept {
+            lease.begun()
+        } else {
+            Instant::now()
+        };
+        exchange.note_sent(lease.endpoint(), sent_at);
         link.wire.lend(lease, &session.client);
         let copy = is_kept.then(|| repeatable(&request)).flatten();
         let sent = link.sender.send(request).await;
@@ -212,7 +227,7 @@ fn repeatable(request: &Request<Upload>) -> Option<Request<Upload>> {
         copy.method_mut().clone_from(request.method());
         copy.uri_mut().clone_from(request.uri());
         copy.headers_mut().clone_from(request.headers());
-        // These have the case of the headers.
+        // These have the spelling of the headers.
         copy.extensions_mut().clone_from(request.extensions());
         copy
     })

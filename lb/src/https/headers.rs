@@ -3,8 +3,8 @@
 use hyper::{
     HeaderMap, Method, StatusCode, Version,
     header::{
-        CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HOST, HeaderName, HeaderValue,
-        PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+        CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING,
+        UPGRADE,
     },
     http::{request, response, uri::Authority},
 };
@@ -45,7 +45,10 @@ pub(super) fn take_host(head: &mut request::Parts) -> Result<Authority, Refusal>
     let path = head.uri.path_and_query().filter(|path| {
         path.path().starts_with('/') || (head.method == Method::OPTIONS && *path == "*")
     });
-    head.uri = path.ok_or(Refusal::Path)?.clone().into();
+    let path = path.ok_or(Refusal::Path)?;
+    if head.uri.authority().is_some() {
+        head.uri = path.clone().into();
+    }
     Ok(host)
 }
 
@@ -74,8 +77,7 @@ pub(super) fn to_endpoint(
         }
     }
     join_cookies(headers);
-    let host = HeaderValue::from_str(origin.host.as_str()).map_err(|_| Refusal::Host)?;
-    headers.insert(HOST, host.clone());
+    let host = set_host(headers, origin.host)?;
     headers.insert(FORWARDED_HOST, host);
     headers.insert(FORWARDED_FOR, clients);
     headers.insert(FORWARDED_PROTO, protocol);
@@ -89,19 +91,33 @@ pub(super) fn to_endpoint(
 /// Prepares an endpoint's response for the client.
 pub(super) fn to_client(head: &mut response::Parts) -> Result<(), Refusal> {
     let headers = &mut head.headers;
-    if has_other_coding(headers) {
-        return Err(Refusal::Response(OTHER_CODING.to_owned()));
-    }
     if headers.contains_key(TRANSFER_ENCODING) {
+        if has_other_coding(headers) {
+            return Err(Refusal::Response(OTHER_CODING.to_owned()));
+        }
         headers.remove(CONTENT_LENGTH);
     }
     let switches = head.status == StatusCode::SWITCHING_PROTOCOLS;
-    let upgrade = headers.get(UPGRADE).filter(|_| switches).cloned();
+    let upgrade = switches.then(|| headers.get(UPGRADE).cloned()).flatten();
     remove_hop_by_hop(headers, |_| false);
     set_upgrade(headers, upgrade);
     // An endpoint with HTTP/1.0 must not end the client's connection.
     head.version = Version::HTTP_11;
     Ok(())
+}
+
+/// Returns the value of `Host`. In HTTP/1.1 it is usually there, and needs no copy.
+fn set_host(headers: &mut HeaderMap, host: &Authority) -> Result<HeaderValue, Refusal> {
+    let name = host.as_str();
+    if let Some(value) = headers
+        .get(HOST)
+        .filter(|value| value.as_bytes() == name.as_bytes())
+    {
+        return Ok(value.clone());
+    }
+    let value = HeaderValue::from_str(name).map_err(|_| Refusal::Host)?;
+    headers.insert(HOST, value.clone());
+    Ok(value)
 }
 
 /// The values of `X-Forwarded-For` and `X-Forwarded-Proto`. Other headers of this kind are not
@@ -163,12 +179,15 @@ fn set_upgrade(headers: &mut HeaderMap, upgrade: Option<HeaderValue>) {
 
 /// Removes the headers that apply to one connection (RFC 9110, section 7.6.1), and those that
 /// `also` selects.
-fn remove_hop_by_hop(headers: &mut HeaderMap, also: fn(&HeaderName) -> bool) {
-    let listed = elements(headers, CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
-    let fixed = headers.keys().filter(|name| {
-        [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE].contains(name)
-            || matches!(name.as_str(), "keep-alive" | "proxy-connection")
-            || also(name)
+fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
+    // The usual element is among the fixed names, and would need an allocation.
+    let listed = elements(headers, CONNECTION)
+        .filter(|name| !name.eq_ignore_ascii_case(b"keep-alive"))
+        .filter_map(|name| HeaderName::from_bytes(name).ok());
+    let fixed = headers.keys().filter(|name| match name.as_str() {
+        "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding"
+        | "upgrade" => true,
+        other => also(other),
     });
     for name in listed.chain(fixed.cloned()).collect::<Vec<_>>() {
         headers.remove(name);
@@ -178,15 +197,20 @@ fn remove_hop_by_hop(headers: &mut HeaderMap, also: fn(&HeaderName) -> bool) {
 /// Whether a client's header must not reach the endpoint. hyper answers `Expect` itself in
 /// HTTP/1.1. It cannot send any other informational response, so in HTTP/2 the client gets none.
 /// Without `Trailer`, hyper sends no trailers, in which a client could forge headers.
-fn is_withheld(name: &HeaderName) -> bool {
+fn is_withheld(name: &str) -> bool {
     // CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.
-    let mut words = name.as_str().split(['-', '_', '.']);
-    let is_forged = words.next() == Some("x")
+    let mut words = name.split(['-', '_', '.']);
+    let is_forged = name.starts_with('x')
+        && words.next() == Some("x")
         && matches!(
             (words.next(), words.next()),
             (Some("forwarded"), _) | (Some("real"), Some("ip"))
         );
-    is_forged || [FORWARDED, EXPECT, TRAILER, PROXY_AUTHORIZATION].contains(name)
+    is_forged
+        || matches!(
+            name,
+            "forwarded" | "expect" | "trailer" | "proxy-authorization"
+        )
 }
 
 /// HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).

@@ -17,6 +17,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     body::Upload,
+    seldom::seldom,
     session::BUFFER_LEN,
     wire::{Wire, until_lost},
     worker::Worker,
@@ -50,7 +51,6 @@ impl Sender {
         let stream = TokioIo::new(wire.clone());
         if version != Version::HTTP_2 {
             let (sender, connection) = http1::Builder::new()
-                .preserve_header_case(true)
                 .title_case_headers(true)
                 .max_headers(MAX_HEADERS)
                 .max_buf_size(BUFFER_LEN)
@@ -126,9 +126,10 @@ fn watch(
     AbortOnDropHandle::new(tokio::spawn(async move {
         let wires = [&wire];
         tokio::select! {
+            biased;
+            () = seldom(until_lost(&wires, &worker)) => {}
             // hyper also reports errors to the request or to the body of the response.
             _ = connection => {}
-            () = until_lost(&wires, &worker) => {}
         }
     }))
 }

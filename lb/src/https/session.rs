@@ -27,6 +27,7 @@ use super::{
     handshake::Protocol,
     lock,
     pool::Link,
+    seldom::seldom,
     tunnel,
     wire::{Stream, Wire, until_lost},
 };
@@ -109,7 +110,6 @@ pub(super) async fn serve(
             .await
     } else {
         let connection = http1::Builder::new()
-            .preserve_header_case(true)
             .title_case_headers(true)
             .max_buf_size(BUFFER_LEN)
             .header_read_timeout(None)
@@ -164,14 +164,14 @@ impl Session {
         wire: &Wire,
     ) -> End {
         let (worker, wires) = (&self.client.worker, [wire]);
-        let mut lost = pin!(until_lost(&wires, worker));
+        let mut lost = pin!(seldom(until_lost(&wires, worker)));
         let mut is_closing = false;
         let ended = loop {
             tokio::select! {
                 biased;
                 ended = &mut connection => break ended,
                 () = &mut lost => return End::Reset,
-                () = self.until_unwanted(protocol), if !is_closing => {
+                () = seldom(self.until_unwanted(protocol)), if !is_closing => {
                     close(connection.as_mut());
                     is_closing = true;
                 }

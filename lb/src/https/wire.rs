@@ -215,7 +215,12 @@ impl AsyncWrite for Wire {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut state = lock(&self.0);
-        let sent = ready!(Pin::new(&mut state.socket).poll_write_vectored(cx, slices))?;
+        let socket = Pin::new(&mut state.socket);
+        // `send` is cheaper than `writev`, which passes the kernel's checks for files.
+        let sent = ready!(match slices {
+            [only] => socket.poll_write(cx, only),
+            _ => socket.poll_write_vectored(cx, slices),
+        })?;
         state.count(sent, 0);
         Poll::Ready(Ok(sent))
     }
