@@ -114,7 +114,9 @@ fn framing(line: &[u8], known: State) -> State {
         let (start, value) = line.split_at_checked(name.len())?;
         start.eq_ignore_ascii_case(name).then_some(value)
     };
-    if known == State::Opaque || value(b"upgrade:").is_some() {
+    // The balancer never agrees to h2c, which some clients offer with every request.
+    let may_upgrade = value(b"upgrade:").is_some_and(|to| to.trim_ascii() != b"h2c");
+    if known == State::Opaque || may_upgrade {
         State::Opaque
     } else if known == State::ChunkSize || value(b"transfer-encoding:").is_some() {
         State::ChunkSize

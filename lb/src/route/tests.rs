@@ -101,7 +101,9 @@ fn request() -> impl Strategy<Value = (String, String)> {
                 "Transfer-Encoding: chunked\r\n\r\n{len:X};a=\"b\"\r\n{body}\r\n0\r\nA: ?\"\r\n\r\n"
             ),
         };
-        let with = |query: &str| format!("PUT /\"?{query} HTTP/1.1\r\nEtag: ?\"<\r\n{rest}");
+        let with = |query: &str| {
+            format!("PUT /\"?{query} HTTP/1.1\r\nUpgrade: h2c\r\nEtag: ?\"<\r\n{rest}")
+        };
         let escaped = query.replace('"', "%22").replace('<', "%3C");
         (with(&query), with(&escaped))
     })
