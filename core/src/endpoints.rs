@@ -228,13 +228,14 @@ fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
 }
 
 /// A published port as a task knows it. An update may change the target, and the tasks that it has not replaced yet keep
-/// serving on their earlier one.
+/// serving on their earlier one. The target of another route of that port is another server.
 fn port_of<'a>(task: &'a Task, port: &'a PortSpec) -> &'a PortSpec {
     let own = || ingress(&task.ports).filter(|own| own.protocol == port.protocol);
     match own().any(|own| own.target == port.target) {
         true => port,
         false => own()
-            .find(|own| own.published == port.published)
+            .filter(|own| own.published == port.published)
+            .find(|own| !own.options.is_other_route(&port.options))
             .unwrap_or(port),
     }
 }

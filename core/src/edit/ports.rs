@@ -1,7 +1,7 @@
 //! Edits of the published ports.
 
 use super::{EditError, Result};
-use crate::model::{PortSpec, PortTls};
+use crate::model::PortSpec;
 
 /// Removes published ports, then adds others. An already published port keeps its position and
 /// gets the new options.
@@ -17,7 +17,7 @@ pub(super) fn edit(ports: &mut Vec<PortSpec>, removed: &[PortSpec], added: &[Por
             same_number
                 && same_mode
                 && (known.target, known.protocol) == (port.target, port.protocol)
-                && !is_other_route(known, port)
+                && !known.options.is_other_route(&port.options)
         });
         match known {
             Some(known) => {
@@ -124,22 +124,8 @@ fn remove_names(ports: &mut Vec<PortSpec>, found: &[PortSpec], wanted: &PortSpec
     Ok(())
 }
 
-/// Whether both ports have TLS or routes, but another path or no common name. Adding a route must not take the existing
-/// ones offline.
-fn is_other_route(known: &PortSpec, added: &PortSpec) -> bool {
-    let (old, new) = (&known.options, &added.options);
-    // Ports with and without TLS cannot share a number, so one replaces the other.
-    if !old.can_share() || !new.can_share() || old.tls.is_some() != new.tls.is_some() {
-        return false;
-    }
-    let (known, added) = (names(known), names(added));
-    let shares_name = known == added || added.iter().any(|name| known.contains(name));
-    !shares_name || old.prefix() != new.prefix()
-}
-
 fn names(port: &PortSpec) -> Vec<String> {
-    let names = port.options.names().iter();
-    names.map(|name| PortTls::normal_name(name)).collect()
+    port.options.normal_names()
 }
 
 /// A port in the format of `--publish`.
@@ -158,7 +144,7 @@ fn numbers(port: &PortSpec) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{PortOptions, PortRoute};
+    use crate::model::{PortOptions, PortRoute, PortTls};
     use crate::testing::ingress;
 
     fn https(names: &str) -> PortSpec {

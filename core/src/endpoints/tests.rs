@@ -48,6 +48,28 @@ fn old_tasks_keep_serving_while_an_update_changes_the_target() {
 }
 
 #[test]
+fn a_route_never_leads_to_the_target_of_another_route() {
+    let route = |path: &str, target| {
+        let mut port = ingress(80, target);
+        path.clone_into(&mut port.options.route.get_or_insert_default().path);
+        port
+    };
+    let mut world = World::new(1);
+    let mut ng = spec("ng", 1);
+    ng.ports = vec![route("/a", 81), route("/b", 82)];
+    world.create(1, ng);
+    world.settle();
+    world.run_all();
+    world.update(1, |spec| {
+        spec.ports = vec![route("/b", 92), route("/c", 93)]
+    });
+    let task = world.members().remove(0);
+    let targets = [route("/b", 92), route("/c", 93)].map(|port| port_of(&task, &port).target);
+    assert_eq!(targets, [82, 93]);
+    assert_eq!(lines(&world), ["80 ng 10.0.0.1:20001", "80 ng"]);
+}
+
+#[test]
 fn endpoints_are_the_tasks_that_run() {
     let mut world = placed();
     assert_eq!(lines(&world), ["80 ng", "8080 ng"]);

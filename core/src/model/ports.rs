@@ -148,6 +148,22 @@ impl PortOptions {
         }
     }
 
+    /// Whether both have TLS or routes, but another path or no common name. One is then no later version of the other.
+    pub(crate) fn is_other_route(&self, other: &Self) -> bool {
+        // Ports with and without TLS cannot share a number, so one replaces the other.
+        if !self.can_share() || !other.can_share() || self.tls.is_some() != other.tls.is_some() {
+            return false;
+        }
+        let (own, theirs) = (self.normal_names(), other.normal_names());
+        let shares_name = own == theirs || own.iter().any(|name| theirs.contains(name));
+        !shares_name || self.prefix() != other.prefix()
+    }
+
+    pub(crate) fn normal_names(&self) -> Vec<String> {
+        let names = self.names().iter();
+        names.map(|name| PortTls::normal_name(name)).collect()
+    }
+
     pub(super) fn normalize_route(&mut self) {
         if let Some(route) = &mut self.route {
             route.normalize();
