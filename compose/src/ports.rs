@@ -36,7 +36,7 @@ pub(crate) const KEYS: [&str; 14] = [
 
 pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
     let mut ports: Vec<PortSpec> = Vec::new();
-    let mut indexes = BTreeMap::new();
+    let mut indexes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for item in field.items() {
         let found = if item.is_map() {
             long(&item, draft.project)
@@ -49,20 +49,17 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
         }
         for port in found {
             // A later file may give the same port again, for example with another mode.
-            let options = &port.options;
-            let route = options.route.as_ref();
-            let route = route.map(|_| (options.names().to_vec(), options.prefix().to_owned()));
-            let key = (
-                port.address,
-                port.target,
-                port.published,
-                port.protocol,
-                route,
-            );
-            let index = *indexes.entry(key).or_insert(ports.len());
-            match ports.get_mut(index) {
-                Some(known) => *known = port,
-                None => ports.push(port),
+            let key = (port.address, port.target, port.published, port.protocol);
+            let alike = indexes.entry(key).or_default();
+            let known = alike
+                .iter()
+                .copied()
+                .find(|index| replaces(&port, &ports[*index]));
+            if let Some(index) = known {
+                ports[index] = port;
+            } else {
+                alike.push(ports.len());
+                ports.push(port);
             }
         }
         if ports.len() > MAX_ENTRIES {
@@ -72,6 +69,14 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
         }
     }
     draft.spec.ports.extend(ports);
+}
+
+/// Whether an entry replaces an earlier one with the same numbers. Routes with other names or paths add to each other.
+fn replaces(later: &PortSpec, earlier: &PortSpec) -> bool {
+    let (new, old) = (&later.options, &earlier.options);
+    let has_route = new.route.is_some() || old.route.is_some();
+    let is_same = new.can_share() && new.names() == old.names() && new.prefix() == old.prefix();
+    !has_route || !old.can_share() || is_same
 }
 
 /// Reports a port that two services publish. `items` are the services in the file, in the same order.

@@ -190,6 +190,24 @@ fn other_keys_with_x_do_what_their_flags_do() {
     );
 }
 
+/// The lists of several files are joined before they are read.
+#[test]
+fn a_later_entry_gives_a_port_its_route() {
+    let port = |keys: &str| format!("{{published: 80, target: 81, {keys}}}");
+    let trusting = "x-tls: a.test, x-trust-proxy: 10.0.0.0/8";
+    for (earlier, later, count) in [
+        ("mode: ingress", "x-host: a.test", 1),
+        ("x-tls: a.test", trusting, 1),
+        ("x-path: /a", "x-path: /a/, x-strip-path: true", 1),
+        ("x-tls: a.test", "x-tls: a.test, x-path: /a", 2),
+        ("x-host: a.test", "x-host: b.test", 2),
+    ] {
+        let both = file(&format!("ports: [{}, {}]", port(earlier), port(later))).ports;
+        let alone = file(&format!("ports: [{}]", port(later))).ports;
+        assert_eq!((both.len(), both.last()), (count, alone.last()), "{later}");
+    }
+}
+
 /// Deploys the keys `first`, runs `service update` with each of `updates`, and deploys the keys `second`.
 fn warnings(first: &str, updates: &[&str], second: &str) -> Vec<String> {
     let updates = updates.iter();
