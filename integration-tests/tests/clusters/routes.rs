@@ -8,6 +8,7 @@ use swarmlet_integration_tests::{Host, wait_until};
 
 use crate::cluster::{Cluster, SOON, check_refused, json_lines, text};
 
+const INSTALLED: &str = "/var/cache/swarmlet-tests/routes/installed";
 const PYTHON: &str = "/var/cache/swarmlet-tests/routes/bin/python";
 const GRPCURL: &str = "/var/cache/swarmlet-tests/grpcurl/bin/grpcurl";
 
@@ -58,6 +59,10 @@ struct Client<'a> {
 
 #[test]
 fn real_peers_pass_through_routes_by_name_and_path() -> Result<()> {
+    ensure!(
+        Path::new(INSTALLED).exists(),
+        "grpcio and websockets are missing: run integration-tests/install-prerequisites"
+    );
     let cluster = Cluster::with_programs()?;
     cluster.make_swarm(1)?;
     let directory = cluster.hosts[0].namespace().directory().join("routes");
