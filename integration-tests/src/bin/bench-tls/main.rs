@@ -21,6 +21,9 @@ struct Options {
     /// Size of each measurement, in percent; 100 takes about a second.
     #[arg(long, default_value_t = 100)]
     size: u32,
+    /// Measures only the routes.
+    #[arg(long)]
+    routes: bool,
     /// Where tls.md goes.
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
@@ -36,10 +39,15 @@ fn main() -> Result<()> {
     let versions = servers::versions(&testbed)?;
     eprintln!("{versions}");
     let _endpoint = servers::endpoint(&testbed)?;
-    let balancers = servers::balancers(&testbed)?;
-    let mut results = WORKLOADS.map(|workload| (workload, Samples::default()));
+    let (mut results, mut started) = (Vec::new(), Vec::new());
+    for (workload, port) in WORKLOADS.into_iter().zip((8441..).step_by(3)) {
+        if workload.routes.is_some() || !options.routes {
+            started.push(servers::balancers(&testbed, port, workload.routes)?);
+            results.push((workload, Samples::default()));
+        }
+    }
     bench::in_rounds(options.rounds, |round| {
-        for (workload, samples) in &mut results {
+        for ((workload, samples), balancers) in results.iter_mut().zip(&started) {
             for turn in 0..balancers.len() {
                 let index = (turn + round as usize) % balancers.len();
                 let balancer = &balancers[index];

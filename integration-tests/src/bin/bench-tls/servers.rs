@@ -94,8 +94,8 @@ http {{
     )
 }
 
-/// Starts swarmlet, HAProxy and swarmlet again.
-pub(crate) fn balancers(testbed: &Testbed) -> Result<[Server; 3]> {
+/// Starts swarmlet, HAProxy and swarmlet again, from port `first` on: with this many routes, or with TLS.
+pub(crate) fn balancers(testbed: &Testbed, first: u16, count: Option<u16>) -> Result<[Server; 3]> {
     let request = format!(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={NAME}"
     );
@@ -106,9 +106,9 @@ pub(crate) fn balancers(testbed: &Testbed) -> Result<[Server; 3]> {
     )?;
     let pem = path.display().to_string();
     Ok([
-        swarmlet(testbed, 8441, &pem)?,
-        haproxy(testbed, 8442, &pem)?,
-        swarmlet(testbed, 8443, &pem)?,
+        swarmlet(testbed, first, &pem, count)?,
+        haproxy(testbed, first + 1, &pem, count)?,
+        swarmlet(testbed, first + 2, &pem, count)?,
     ])
 }
 
@@ -143,17 +143,18 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-fn swarmlet(testbed: &Testbed, port: u16, pem: &str) -> Result<Server> {
-    let configuration = format!(
-        r#"ingress = ["127.0.0.1"]
-threads = 1
-[[listeners]]
+fn swarmlet(testbed: &Testbed, port: u16, pem: &str, count: Option<u16>) -> Result<Server> {
+    let listeners = match count {
+        Some(count) => routes::swarmlet(port, count, NAME, ENDPOINT_PORT)?,
+        None => format!(
+            r#"[[listeners]]
 port = {port}
 tls = {{ names = ["{NAME}"], certificate = "{pem}" }}
 endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}]
-{}"#,
-        routes::swarmlet(port, NAME, ENDPOINT_PORT)?
-    );
+"#
+        ),
+    };
+    let configuration = format!("ingress = [\"127.0.0.1\"]\nthreads = 1\n{listeners}");
     let mut command = pinned(testbed, BALANCER_PROCESSOR);
     command
         .arg(swarmlet_binary()?)
@@ -162,25 +163,33 @@ endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}]
     Server::start(testbed, "swarmlet", port, &mut command, &configuration)
 }
 
-fn haproxy(testbed: &Testbed, port: u16, pem: &str) -> Result<Server> {
-    let configuration = format!(
-        "global
-  maxconn 1000
-  nbthread 1
-  tune.bufsize 65536
-listen site
-  mode http
-  timeout connect 5s
-  timeout client 1h
-  timeout server 1h
+fn haproxy(testbed: &Testbed, port: u16, pem: &str, count: Option<u16>) -> Result<Server> {
+    // Large buffers help its downloads, but make each small request dearer.
+    let buffer = count.map_or(65536, |_| 16384);
+    let sections = match count {
+        Some(count) => routes::haproxy(port, count, NAME, ENDPOINT_PORT, testbed.directory())?,
+        None => format!(
+            "listen site
   bind 127.0.0.1:{port} ssl crt {pem} alpn h2,http/1.1
-  http-reuse always
   http-request set-header X-Forwarded-Proto https
   http-request set-header X-Forwarded-For %[src]
   http-request set-header X-Forwarded-Host %[req.hdr(host)]
   server endpoint 127.0.0.1:{ENDPOINT_PORT}
-{}",
-        routes::haproxy(port, NAME, ENDPOINT_PORT, testbed.directory())?
+"
+        ),
+    };
+    let configuration = format!(
+        "global
+  maxconn 1000
+  nbthread 1
+  tune.bufsize {buffer}
+defaults
+  mode http
+  timeout connect 5s
+  timeout client 1h
+  timeout server 1h
+  http-reuse always
+{sections}"
     );
     let mut command = pinned(testbed, BALANCER_PROCESSOR);
     command.args(["haproxy", "-db", "-f"]);

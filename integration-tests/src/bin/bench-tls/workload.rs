@@ -3,10 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::bench::Testbed;
 
-use crate::{
-    routes,
-    servers::{LOAD_PROCESSOR, NAME, Server, output, pinned},
-};
+use crate::servers::{LOAD_PROCESSOR, NAME, Server, output, pinned};
 
 /// Requests of one kind.
 pub(crate) struct Workload {
@@ -16,8 +13,8 @@ pub(crate) struct Workload {
     options: &'static str,
     /// A count, because h2load's `--duration` does not stop clients that reconnect.
     requests: u32,
-    /// One of [`routes::COUNTS`] for plain HTTP; `None` for HTTPS.
-    routes: Option<u16>,
+    /// The number of routes for plain HTTP; `None` for HTTPS.
+    pub(crate) routes: Option<u16>,
 }
 
 pub(crate) const WORKLOADS: [Workload; 6] = [
@@ -54,14 +51,14 @@ pub(crate) const WORKLOADS: [Workload; 6] = [
         path: "r0/small",
         options: "--h1 --clients=32",
         requests: 50_000,
-        routes: Some(routes::COUNTS[0]),
+        routes: Some(1),
     },
     Workload {
         name: "request without TLS, 1,000 routes",
         path: "r0/small",
         options: "--h1 --clients=32",
         requests: 50_000,
-        routes: Some(routes::COUNTS[1]),
+        routes: Some(1000),
     },
 ];
 
@@ -78,10 +75,7 @@ impl Workload {
         balancer: &Server,
         size_percent: u32,
     ) -> Result<Sample> {
-        let (scheme, port) = match self.routes {
-            Some(count) => ("http", routes::port(balancer.port, count)),
-            None => ("https", balancer.port),
-        };
+        let (scheme, port) = (self.routes.map_or("https", |_| "http"), balancer.port);
         let mut client = pinned(testbed, LOAD_PROCESSOR);
         client
             .args(["timeout", "120", "h2load"])
