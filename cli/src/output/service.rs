@@ -6,7 +6,8 @@ use serde::Serialize;
 use swarmlet_core::condition::{self, Word, at_once};
 use swarmlet_core::model::{
     Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, ResourceRequirements,
-    Resources, Service, ServiceMode, Strategy, Task, TaskState, Timestamp, UnhealthyAction,
+    Resources, Service, ServiceMode, ServiceSpec, Strategy, Task, TaskState, Timestamp,
+    UnhealthyAction,
 };
 use swarmlet_core::triggers::next_run;
 
