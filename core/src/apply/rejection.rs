@@ -202,6 +202,17 @@ pub enum Rejection {
         /// The other service's identifier.
         service: ServiceId,
     },
+    /// Another service has the same port, and only one of both reads HTTP on it, or ends TLS.
+    #[error(
+        "port {port} is already in use by service {service}: to share it, publish it in both services with tls=NAME, \
+         or in both with host=NAME or path=/PREFIX and without tls"
+    )]
+    PortNotShared {
+        /// The port.
+        port: u16,
+        /// The other service's name.
+        service: String,
+    },
     /// Another service has the same server name on the same port.
     #[error(
         "{name} on port {port} is already published by service {service}: choose another name, or remove it there"
@@ -429,6 +440,7 @@ impl Rejection {
             Self::NoCluster
             | Self::LastManager
             | Self::PortInUse { .. }
+            | Self::PortNotShared { .. }
             | Self::ServerNameInUse { .. }
             | Self::RouteInUse { .. }
             | Self::OtherCertificate { .. }

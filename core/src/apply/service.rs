@@ -144,17 +144,25 @@ pub(super) fn check_ports(
             let theirs = other.spec.ports.iter();
             let mut theirs =
                 theirs.filter(|theirs| [theirs.mode, port.mode].contains(&PortMode::Ingress));
-            if let Some(conflict) = theirs.find_map(|theirs| port.conflict(theirs)) {
-                return Err(taken(conflict, port.published, other));
+            let found = theirs.find_map(|theirs| Some((port.conflict(theirs)?, theirs)));
+            if let Some((conflict, theirs)) = found {
+                return Err(taken(conflict, port, theirs, other));
             }
         }
     }
     Ok(())
 }
 
-fn taken(conflict: Conflict<'_>, port: u16, owner: &Service) -> Rejection {
-    let service = owner.spec.name.clone();
+fn taken(
+    conflict: Conflict<'_>,
+    wanted: &PortSpec,
+    theirs: &PortSpec,
+    owner: &Service,
+) -> Rejection {
+    let (port, service) = (wanted.published, owner.spec.name.clone());
+    let has_route = wanted.options.route.is_some() || theirs.options.route.is_some();
     match conflict {
+        Conflict::Number if has_route => Rejection::PortNotShared { port, service },
         Conflict::Number => Rejection::PortInUse {
             port,
             name: service,

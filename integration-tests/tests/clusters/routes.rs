@@ -74,9 +74,17 @@ fn real_peers_pass_through_routes_by_name_and_path() -> Result<()> {
     let of_api = listed.iter().filter(|it| text(it, "Service") == "shop_api");
     let paths: Vec<String> = of_api.map(|it| text(it, "Path")).collect();
     ensure!(listed.len() == 8 && paths == ["/api", "/old"], "{listed:?}");
-    let rival = "service create --name rival --no-resolve-image -p 80:80,host=plain.test,path=/chat/ programs";
-    let refused = cluster.hosts[0].swarmlet(&rival.split(' ').collect::<Vec<_>>())?;
-    check_refused(&refused, 1, "already published by service shop_peers");
+    for (port, expected) in [
+        (
+            "80:80,host=plain.test,path=/chat/",
+            "already published by service shop_peers",
+        ),
+        ("80:80", "to share it, publish it in both services"),
+    ] {
+        let rival = format!("service create --name rival --no-resolve-image -p {port} programs");
+        let refused = cluster.hosts[0].swarmlet(&rival.split(' ').collect::<Vec<_>>())?;
+        check_refused(&refused, 1, expected);
+    }
 
     let client = |host| Client {
         cluster: &cluster,
