@@ -93,7 +93,10 @@ impl Worker {
         };
         entry.step = None;
         match done {
-            Some(Done::Step(Ok(outcome))) => entry.finished(outcome, now()),
+            Some(Done::Step(Ok(outcome))) => {
+                entry.succeeded(step);
+                entry.finished(outcome, now());
+            }
             Some(Done::Step(Err(error))) => {
                 tracing::warn!(task = %task, ?step, %error, "an operation on a task failed");
                 entry.failed(step, &error, Instant::now(), now());

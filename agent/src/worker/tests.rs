@@ -514,6 +514,24 @@ async fn a_refusal_that_does_not_pass_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn events_between_refusals_do_not_keep_a_task_starting() {
+    let runtime = FakeRuntime::new();
+    runtime.fail(
+        "start",
+        RuntimeError::Refused("no such user".to_owned()),
+        10,
+    );
+    let mut setup = worker(&runtime);
+    setup.assign(&[desired(1, TaskState::Running)]).await;
+    for _ in 0..50 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        runtime.tell_end(&TaskId::from_random(1));
+    }
+    let status = setup.reaches(1, TaskState::Rejected).await;
+    assert_eq!(status.error.as_deref(), Some("no such user"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_taken_port_is_replaced_by_another() {
     let runtime = FakeRuntime::new();
     runtime.fail("start", RuntimeError::PortTaken("taken".to_owned()), 2);

@@ -25,10 +25,17 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_
 const KILL_PAUSE: Duration = Duration::from_secs(60);
 
 impl Entry {
+    /// Forgets refusals after a step that has made progress. An inspection makes none, and follows each refused start,
+    /// because the engine reports the removal of the container.
+    pub(in crate::worker) fn succeeded(&mut self, step: Step) {
+        if step != Step::Inspect {
+            self.refusals = 0;
+        }
+    }
+
     /// Records the success of a step.
     pub(in crate::worker) fn finished(&mut self, outcome: Outcome, now: Timestamp) {
         self.failures = 0;
-        self.refusals = 0;
         self.retry_at = None;
         match outcome {
             Outcome::Prepared => {
