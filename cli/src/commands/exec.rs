@@ -174,8 +174,8 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
             return Err(ClientError::Broken(reason).into());
         };
         let written = match message.kind {
-            Some(Output::Stdout(data)) => write(io::stdout().lock(), &data),
-            Some(Output::Stderr(data)) => write(io::stderr().lock(), &data),
+            Some(Output::Stdout(data)) => write(io::stdout(), data).await,
+            Some(Output::Stderr(data)) => write(io::stderr(), data).await,
             Some(Output::Place(place)) => {
                 if tty && place.candidates > 1 && io::stderr().is_terminal() {
                     // The terminal is in raw mode, and needs the carriage return.
@@ -198,9 +198,17 @@ async fn show(output: &mut Streaming<v1::ExecOutput>, tty: bool) -> Result<ExitC
     }
 }
 
-fn write(mut to: impl Write, data: &[u8]) -> io::Result<()> {
-    to.write_all(data)?;
-    to.flush()
+/// Writes in another thread. A reader such as `less` may pause, and the daemon disconnects a client that does not answer
+/// its pings.
+async fn write(
+    mut to: impl Write + Send + 'static,
+    data: impl AsRef<[u8]> + Send + 'static,
+) -> io::Result<()> {
+    tokio::task::spawn_blocking(move || {
+        to.write_all(data.as_ref())?;
+        to.flush()
+    })
+    .await?
 }
 
 /// Says which task was chosen. In raw mode, a line feed does not return the cursor to the start of the

@@ -88,6 +88,9 @@ fn codes_and_refusals_reach_the_user(host: &Host) -> Result<()> {
     let missing = host.swarmlet(&["run", "--entrypoint=/nowhere", "shop_web"])?;
     let is_explained = missing.stderr.contains("/nowhere");
     ensure!(missing.code == Some(1) && is_explained, "{missing:?}");
+    let stranger = host.swarmlet(&["run", "--user=stranger", "shop_web", "exit", "0"])?;
+    let is_explained = stranger.stderr.contains("unable to find user");
+    ensure!(stranger.code == Some(1) && is_explained, "{stranger:?}");
     Ok(())
 }
 
@@ -107,6 +110,15 @@ fn input_is_passed_on_to_its_end(host: &Host) -> Result<()> {
     ensure!(ended.status.success(), "{said}");
     ensure!(said.contains(&INPUT_BYTES.to_string()), "{said}");
     ensure!(fs::read(&output)? == bytes, "not what was sent");
+
+    // The reader pauses for longer than the daemon waits for the answer to a ping.
+    let line = format!(
+        "{} run -i shop_web copy < {} | (sleep 15; wc -c)",
+        swarmlet_binary()?.display(),
+        input.display()
+    );
+    let count = host.run_within(LATER, "sh", &["-c", &line])?.success()?;
+    ensure!(count.trim() == INPUT_BYTES.to_string(), "{count}");
     Ok(())
 }
 
@@ -200,10 +212,6 @@ fn a_run_has_a_terminal_and_leaves_nothing_behind() -> Result<()> {
 fn the_service_waits_for_a_run_of_its_program(cluster: &Cluster, home: &Host) -> Result<()> {
     let manager = &cluster.hosts[0];
     cluster.swarmlet(&["service", "scale", "shop_web=0"])?;
-    wait_until(LATER, "the end of the service's task", || {
-        let tasks = cluster.swarmlet(&["node", "ps", home.name()])?;
-        Ok((!tasks.contains("shop_web")).then_some(()))
-    })?;
     let (client, _) = server(manager, home, &[])?;
     check_refused(
         &manager.swarmlet(&["run", "shop_web"])?,
