@@ -108,11 +108,13 @@ pub fn run(
 }
 
 /// A task that writes to a volume or to a data directory of the job, with the name of that data. Tasks that have yet to
-/// start count, too. `rules/sole_writer.rs` covers those that are created later.
+/// start count, too. `rules/sole_writer.rs` covers those that are created later, and those that are stopping.
 fn writer<'a>(state: &'a State, job: &ServiceSpec) -> Option<(&'a Task, String)> {
     let containers = job.task.containers.iter();
     let own: Vec<&Mount> = containers.flat_map(|one| &one.mounts).collect();
-    let mut live = state.tasks().filter(|task| task.is_live());
+    let mut live = state
+        .tasks()
+        .filter(|task| task.is_live() && task.is_member());
     live.find_map(|task| {
         task.spec.written_data().find_map(|mount| {
             let source = inherit::bind(&mount.source, &task.service, &task.service_name);

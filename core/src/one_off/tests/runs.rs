@@ -121,9 +121,14 @@ fn a_command_is_required_while_a_task_writes_to_the_data() {
 
         world.scale(1, 0);
         world.settle();
-        assert_eq!(derived(&world, &bare).err(), expected, "it still stops");
+        let job = derived(&world, &bare).unwrap();
+        let name = job.name.clone();
+        world.create(9, job);
+        world.settle();
+        let waits = task_of(&world, &name).node.is_none();
+        assert_eq!(waits, expected.is_some(), "the service's task still stops");
         reach(&mut world, "web", TaskState::Shutdown);
-        assert!(derived(&world, &bare).is_ok());
+        assert!(task_of(&world, &name).node.is_some());
     }
 }
 
