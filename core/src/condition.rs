@@ -251,7 +251,10 @@ fn obstacle(seen: &Seen<'_>) -> Option<String> {
 
 fn advice(word: Word, service: &Service) -> Option<String> {
     let name = &service.spec.name;
-    let logs = format!("read `swarmlet service logs {name}`");
+    // The log of a service has only its main container.
+    let names = service.spec.container_names();
+    let logs = names.map(|name| format!("`swarmlet service logs {name}`"));
+    let logs = format!("read {}", logs.collect::<Vec<_>>().join(" or "));
     Some(match word {
         Word::UpdatePaused if service.previous_spec.is_some() => {
             format!(

@@ -170,8 +170,7 @@ impl<'a> Changes<'a> {
         }
         if !args.prune {
             for old in pruned.drain(..) {
-                let name = old.spec.name;
-                eprintln!("warning: service {name} is no longer in the files: --prune removes it");
+                eprintln!("warning: {}", notes::left_over(stack, &old.spec.name));
             }
         }
         Ok(Self {

@@ -168,6 +168,20 @@ fn a_change_of_a_sidecar_replaces_the_task_and_is_named() {
 }
 
 #[test]
+fn the_advice_after_a_failure_names_the_log_of_each_container() {
+    let mut world = placed(app(1));
+    world.run_all();
+    let task = world.members().remove(0);
+    world.report(&task.id, TaskState::Failed);
+    world.settle();
+    let state = &world.state;
+    let service = state.service(&service_id(1)).unwrap();
+    let found = crate::condition::of(service, state.tasks(), state.nodes(), world.now);
+    let expected = "read `swarmlet service logs app` or `swarmlet service logs proxy`";
+    assert_eq!(found.advice.as_deref(), Some(expected));
+}
+
+#[test]
 fn credentials_follow_a_sidecar_to_another_position() {
     let auth = Some(crate::model::RegistryAuth("new".to_owned()));
     let (mut old, mut new) = (app(1), app(1));

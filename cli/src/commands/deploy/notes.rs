@@ -39,11 +39,29 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
         if let Some(times) = next_runs(spec, now()).filter(|_| is_news || plan.dry_run) {
             eprintln!("{times}");
         }
+        // No list of services has them, so users would miss them.
+        let known = Vec::from_iter(old.into_iter().flat_map(|old| old.spec.container_names()));
+        for sidecar in spec.task.sidecars().map(|one| one.name.as_str()) {
+            if !known.contains(&sidecar) {
+                eprintln!("{sidecar} runs as a sidecar in the tasks of {}", spec.name);
+            }
+        }
     }
     for name in earlier {
         eprintln!(
             "service {name} mounts its relative paths as version 0.1 did, until a deployment replaces its tasks"
         );
+    }
+}
+
+/// The warning about a running service that the stack no longer has.
+pub(super) fn left_over(stack: &Stack, name: &str) -> String {
+    match stack.parts().any(|part| part.spec.name == name) {
+        true => format!(
+            "{name} is now a sidecar, but the earlier service still runs, and logs and exec reach that service: \
+             --prune removes it"
+        ),
+        false => format!("service {name} is no longer in the files: --prune removes it"),
     }
 }
 
