@@ -9,7 +9,7 @@ use crate::state::State;
 /// The logs that a user asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// The main container of every task of a service, including ended tasks that are kept as history.
+    /// The main container of every task of a service, including ended tasks that are kept as history, and its steps.
     Service(ServiceId),
     /// The sidecar with this name in the same tasks.
     Sidecar(ServiceId, String),
@@ -33,7 +33,9 @@ pub struct Labelled {
 impl Labelled {
     fn includes(&self, service: &Service) -> bool {
         let spec = &service.spec;
-        spec.labels.get(&self.key) == Some(&self.value)
+        // Steps come with their service, and `swarmlet run` has no log.
+        spec.one_off.is_none()
+            && spec.labels.get(&self.key) == Some(&self.value)
             && (self.wants(&spec.name) || spec.task.sidecars().any(|one| self.wants(&one.name)))
     }
 
@@ -138,6 +140,7 @@ pub fn plan(state: &State, target: &Target) -> Plan {
             for task in state.tasks_of(id) {
                 add(&mut plan, state, task, |name| name == task.service_name);
             }
+            add_steps(&mut plan, state, id);
         }
         Target::Sidecar(id, sidecar) => {
             plan.over = state.service(id).is_none();
@@ -152,6 +155,9 @@ pub fn plan(state: &State, target: &Target) -> Plan {
                 for task in state.tasks_of(&service.id) {
                     add(&mut plan, state, task, |name| labelled.wants(name));
                 }
+                if labelled.wants(&service.spec.name) {
+                    add_steps(&mut plan, state, &service.id);
+                }
             }
         }
         Target::Task(id) => match state.task(id) {
@@ -163,6 +169,14 @@ pub fn plan(state: &State, target: &Target) -> Plan {
         },
     }
     plan
+}
+
+/// Adds the `pre_start` steps of a service. Messages about a failed deployment point to the service's log.
+fn add_steps(plan: &mut Plan, state: &State, service: &ServiceId) {
+    let steps = state.services().filter(|job| job.spec.is_step_of(service));
+    for task in steps.flat_map(|job| state.tasks_of(&job.id)) {
+        add(plan, state, task, |_| true);
+    }
 }
 
 /// Adds the containers of a task whose names are wanted. The main one has the name of the service.
@@ -276,6 +290,31 @@ mod tests {
         let mut world = World::new(2);
         world.create(1, spec("ng", 2));
         (world, Target::Service(service_id(1)))
+    }
+
+    #[test]
+    fn a_service_has_the_logs_of_its_steps() {
+        let mut service = spec("ng", 0);
+        let (key, value) = (crate::model::NAMESPACE_LABEL.to_owned(), "a".to_owned());
+        service.labels.insert(key.clone(), value.clone());
+        service.pre_start = vec![crate::model::OneOffCommand {
+            args: vec!["migrate".to_owned()],
+            ..Default::default()
+        }];
+        let mut world = World::new(1);
+        world.create(1, service);
+        world.settle();
+        come_to(&mut world, TaskState::Running);
+        let stack = |names: &[&str]| {
+            Target::Labelled(Labelled {
+                key: key.clone(),
+                value: value.clone(),
+                names: names.iter().map(|&name| name.to_owned()).collect(),
+            })
+        };
+        for target in [Target::Service(service_id(1)), stack(&[]), stack(&["ng"])] {
+            assert_eq!(lines(&world, &target), ["ng-pre-start-1.1 n1"]);
+        }
     }
 
     #[test]

@@ -130,6 +130,12 @@ impl ServiceSpec {
         self.mode.is_global() && mounts.any(is_local)
     }
 
+    /// Whether this is the job of a `pre_start` step of that service.
+    pub(crate) fn is_step_of(&self, service: &ServiceId) -> bool {
+        let one_off = self.one_off.as_ref();
+        one_off.is_some_and(|it| it.parent == *service && it.step.is_some())
+    }
+
     /// Whether tasks of a new version must wait for other services or for `pre_start` steps.
     #[must_use]
     pub fn has_prerequisites(&self) -> bool {

@@ -215,10 +215,7 @@ fn name(service: &Service, number: u32) -> String {
 
 /// The jobs of a service's steps, of all versions.
 fn jobs<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
-    let is_step = |job: &&Service| {
-        let one_off = job.spec.one_off.as_ref();
-        one_off.is_some_and(|it| it.parent == service.id && it.step.is_some())
-    };
+    let is_step = |job: &&Service| job.spec.is_step_of(&service.id);
     state.services().filter(is_step).collect()
 }
 
