@@ -1,6 +1,6 @@
 //! What people read about a release.
 
-use crate::model::{Promotion, Release, ReleaseCounts, ReleasePhase, Service};
+use crate::model::{PortOptions, Promotion, Release, ReleaseCounts, ReleasePhase, Service};
 
 /// This many requests without an error show, with a confidence of 95 %, that fewer than 10 % fail.
 const ENOUGH_REQUESTS: u64 = 30;
@@ -15,22 +15,28 @@ pub(super) fn of(
     let (ReleaseCounts { new, old }, name) = (counts, &service.spec.name);
     let is_canary = percent != Release::ALL;
     let waits = format!("waiting for `swarmlet service promote {name}`");
+    // Zero errors in connections do not mean that the answers were good.
+    let ports = &service.spec.ports;
+    let unit = match ports.iter().any(|port| reads_http(&port.options)) {
+        true => "requests",
+        false => "connections",
+    };
     let mut text = match phase {
         ReleasePhase::Starting => "starting new tasks next to the old ones".to_owned(),
         ReleasePhase::Offered => format!("the new tasks are ready; {waits}"),
         ReleasePhase::Baking if is_canary => format!(
-            "{percent} % of requests; new {} errors in {}, old {} in {}",
+            "{percent} % of {unit}; new {} errors in {}, old {} in {}",
             new.errors, new.requests, old.errors, old.requests
         ),
         ReleasePhase::Baking => format!(
-            "switched, the old tasks stand by; new {} errors in {}",
+            "switched, the old tasks stand by; new {} errors in {} {unit}",
             new.errors, new.requests
         ),
         ReleasePhase::Checking => {
             "the new version looks worse: switched back, to compare it with the old one".to_owned()
         }
         ReleasePhase::Promoted => format!(
-            "promoted after {} errors in {} requests",
+            "promoted after {} errors in {} {unit}",
             new.errors, new.requests
         ),
         ReleasePhase::Withdrawn => "taken back".to_owned(),
@@ -44,6 +50,11 @@ pub(super) fn of(
     }
     let kind = if is_canary { "canary" } else { "blue-green" };
     format!("{kind}: {text}")
+}
+
+fn reads_http(options: &PortOptions) -> bool {
+    let tls = options.tls.as_ref();
+    tls.map_or(options.route.is_some(), |tls| !tls.raw)
 }
 
 /// A warning if the latest release was promoted without evidence.

@@ -195,7 +195,7 @@ fn a_good_canary_bakes_and_the_update_goes_on() {
     assert!(endpoints::derive(&rig.world.state).splits[0].is_timed);
     assert_eq!(
         rig.report().progress.release.unwrap(),
-        "canary: 25 % of requests; new 0 errors in 40, old 1 in 120"
+        "canary: 25 % of connections; new 0 errors in 40, old 1 in 120"
     );
     assert_eq!(rig.images(), "11112");
     rig.run(60);

@@ -41,7 +41,18 @@ fn by_others(
     requests: u64,
     names: &BTreeSet<String>,
 ) -> Result<u64> {
-    let report = cluster.ask(&cluster.hosts[host], port, requests)?;
+    let target = cluster.targets(port)[host];
+    others_of(cluster, Load::new(target, requests), names)
+}
+
+fn others_of(cluster: &Cluster, load: Load, names: &BTreeSet<String>) -> Result<u64> {
+    // One request after the other would wait behind the test's traffic each time.
+    let concurrency = 10;
+    let report = Load {
+        concurrency,
+        ..load
+    }
+    .run(cluster.hosts.client())?;
     ensure!(report.failed() == 0, "{}", report.to_json());
     let others = report.answers.iter().filter(|one| !names.contains(one.0));
     Ok(others.map(|one| one.1).sum())
@@ -70,7 +81,7 @@ fn a_good_canary(cluster: &Cluster) -> Result<()> {
         cluster,
         "service update --detach --env-add VERSION=2 --update-canary 40% --update-promote manual web",
     )?;
-    wait_for_status(cluster, "canary: 40 % of requests")?;
+    wait_for_status(cluster, "canary: 40 % of connections")?;
     wait_for_others(cluster, &old, true)?;
     kill_the_leader(cluster)?;
     for host in 0..3 {
@@ -105,11 +116,11 @@ fn blue_green_in_both_directions(cluster: &Cluster) -> Result<()> {
     switch()?;
     let begin = Instant::now();
     run(cluster, "service rollback --detach web")?;
-    for host in 0..3 {
-        wait_until(SOON, "an answer of the old version", || {
-            Ok((by_others(cluster, (host, 80), 1, &old)? == 0).then_some(()))
-        })?;
-    }
+    wait_until(SOON, "answers of the old version on all hosts", || {
+        let targets = cluster.targets(80);
+        let load = Load::new(targets[0], 10);
+        Ok((others_of(cluster, Load { targets, ..load }, &old)? == 0).then_some(()))
+    })?;
     within(
         "blue-green: rollback",
         begin.elapsed(),
