@@ -83,7 +83,7 @@ const EXCUSING_ERRORS: u64 = 10;
 
 /// The old version of blue-green may have had no requests in the seconds before the switch. It is credited with good ones
 /// up to this number. That happens only once: after a check, it would switch a quiet service back and forth for ever.
-const LEAST_REFERENCE: u64 = 100;
+const LEAST_REFERENCE: u64 = 200;
 
 /// The number of restarts that end a release at once. Tasks that fail for a common cause do so one after the other, so
 /// fewer of them prove nothing yet.
