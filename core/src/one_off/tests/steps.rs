@@ -380,7 +380,11 @@ fn a_release_starts_its_tasks_and_its_clock_after_the_steps() {
             placed(&world),
             [vec!["v2"; new], vec!["whoami"; 4]].concat()
         );
-        assert!(crate::release::advance(&world.state, &heard, world.now).is_empty());
+        // The hour of the step does not count for the progress deadline.
+        for command in crate::release::advance(&world.state, &heard, world.now) {
+            world.ok(command);
+        }
+        assert_eq!(update_state(&world), Some(UpdateState::Updating));
     }
 }
 
