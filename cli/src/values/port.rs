@@ -135,7 +135,15 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
             None if field == "raw" => ("raw", "true"),
             None if field == "strip-path" => ("strip-path", "true"),
             None if fields.last().is_some_and(|(key, _)| key == "tls") => ("tls", field),
-            None if fields.last().is_some_and(|(key, _)| key == "host") => ("host", field),
+            None if fields.last().is_some_and(|(key, _)| key == "host") => {
+                // Otherwise a mistyped option would become a name.
+                if !field.contains('.') {
+                    return Err(format!(
+                        "invalid field: {field}: expected strip-path or KEY=VALUE; for a further name without a dot, write host={field}"
+                    ));
+                }
+                ("host", field)
+            }
             None => return Err(format!("invalid field: {field}: expected KEY=VALUE")),
         };
         fields.push((key.trim().to_lowercase(), value));
@@ -398,6 +406,10 @@ mod tests {
             (
                 "80:80,path=/a,path=/b",
                 "two paths, /a and /b: publish the port once for each path",
+            ),
+            (
+                "80:80,host=a.test,strippath",
+                "invalid field: strippath: expected strip-path or KEY=VALUE; for a further name without a dot, write host=strippath",
             ),
             ("80:80,path=", "empty path: expected one such as /api, or /"),
             ("80:80,", "invalid field: : expected KEY=VALUE"),
