@@ -72,7 +72,9 @@ impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.running, self.wanted)?;
         if self.is_job || self.completed > 0 {
-            write!(f, " ({}/{} completed)", self.completed, self.total)?;
+            // A paused job wants no task, and still has the one of its last run.
+            let completed = if self.is_zero() { 0 } else { self.completed };
+            write!(f, " ({completed}/{} completed)", self.total)?;
         }
         Ok(())
     }

@@ -26,7 +26,8 @@ pub struct Undone {
     service: String,
     /// The flag without dashes, and the entry if it sets a list: `env DEBUG`.
     part: String,
-    key: String,
+    /// `None` if the file has no place for it: a job with triggers has no `deploy`.
+    key: Option<String>,
     /// `None` if the part was removed by hand.
     value: Option<Content>,
 }
@@ -78,7 +79,8 @@ pub fn undone(running: &ServiceSpec, file: &ServiceSpec) -> Vec<Undone> {
             Some(deployed) => old != new && *deployed == digest(new),
             None => new.is_none() && is_presumed_by_hand(origins, name, old?),
         };
-        let key = old.or(new)?.key.clone();
+        let key = Some(old.or(new)?.key.clone());
+        let key = key.filter(|key| !(file.is_triggered() && key.starts_with("deploy.")));
         is_undone.then(|| Undone {
             service: running.name.clone(),
             part: name.clone(),
@@ -118,6 +120,12 @@ impl fmt::Display for Undone {
             value,
         } = self;
         write!(f, "this deployment undoes ")?;
+        let Some(key) = key else {
+            return write!(
+                f,
+                "the change of --{part}, which was made by hand for job {service}: to keep it, repeat that command"
+            );
+        };
         match value {
             Some(Content::Shown(value)) => write!(
                 f,

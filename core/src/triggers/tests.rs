@@ -377,3 +377,22 @@ fn edits_keep_a_trigger() {
     let mut forbidden = edited(&scheduled, None, Some(false));
     assert_eq!(force.apply(&mut forbidden), Err(EditError::NoManualRun));
 }
+
+#[test]
+fn the_warning_about_an_ended_pause_names_no_key_that_a_job_lacks() {
+    let file = job("0 * * * *", |job| {
+        job.labels
+            .insert(crate::model::NAMESPACE_LABEL.to_owned(), "shop".to_owned());
+    });
+    let mut paused = file.clone();
+    paused.mode = crate::model::ServiceMode::ReplicatedJob {
+        max_concurrent: 0,
+        total_completions: 0,
+    };
+    crate::edit::note_changes_by_hand(&file, &mut paused);
+    let undone = crate::edit::undone(&paused, &file);
+    assert!(!undone.is_empty());
+    for warning in undone.iter().map(ToString::to_string) {
+        assert!(warning.ends_with("repeat that command"), "{warning}");
+    }
+}

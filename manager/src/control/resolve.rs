@@ -17,7 +17,8 @@ pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Service, S
         Found::One(service) => Ok(service),
         Found::None => Err(Status::not_found(match with_sidecar(state, text) {
             Some(main) => format!(
-                "no such service: {text} is a sidecar in the tasks of {}: name that service",
+                "no such service: {text} is a sidecar in the tasks of {}: to change or remove it, edit the Compose \
+                 file and deploy again; to run a command in it, use `swarmlet exec {text}`",
                 main.spec.name
             ),
             None => format!("no such service: {text}"),
