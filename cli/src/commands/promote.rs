@@ -19,10 +19,15 @@ pub(super) async fn promote(args: &PromoteArgs, client: &Client) -> Result<ExitC
     let request = v1::PromoteServiceRequest {
         id: args.service.clone(),
     };
+    let is_updating = client.service(&args.service).await?.is_updating();
     let answer =
         repeat(async || call(client.releases().promote_service(request.clone())).await).await?;
     print(&format!("{}\n", args.service))?;
-    if !args.wait.detach {
+    if !is_updating {
+        // The leader accepts this only as a repetition of the promotion that has ended the last update.
+        let name = &args.service;
+        eprintln!("Nothing to promote: the last update of service {name} has already completed.");
+    } else if !args.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Update)?];
         progress::follow(client, &awaited, &args.wait).await?;
     }
