@@ -40,7 +40,32 @@ pub(super) fn set_spec(
     }
     fill_ports(state, id, &mut spec.ports, &service.spec.ports)?;
     file::resolve(state, &mut spec)?;
-    change_spec(state, change, id, spec)
+    let unprepared = unprepared_version(service);
+    let mut changed = change_spec(state, change, id, spec)?;
+    changed.extend(withdraw(state, change, id, unprepared)?);
+    Ok(changed)
+}
+
+/// The current version, if its `pre_start` steps have not completed.
+fn unprepared_version(service: &Service) -> Option<Version> {
+    (service.waiting && !service.spec.pre_start.is_empty()).then_some(service.spec_version)
+}
+
+/// Withdraws the tasks that wait for the steps of a version that has just been replaced. These steps will never complete,
+/// and the end of the next wait would let the tasks start.
+fn withdraw(
+    state: &mut State,
+    change: Change,
+    id: &ServiceId,
+    unprepared: Option<Version>,
+) -> Result<Vec<Changed>, Rejection> {
+    let current = find(state, id)?.spec_version;
+    let Some(version) = unprepared.filter(|version| *version != current) else {
+        return Ok(Vec::new());
+    };
+    shut_down(state, change, id, |task| {
+        task.spec_version == version && task.node.is_none() && task.is_live()
+    })
 }
 
 /// Changes the specification of a service. Changes that affect its tasks start an update. All other changes take
@@ -250,6 +275,7 @@ pub(super) fn roll_back(
     // A version that failed is not kept for a later rollback.
     let previous = is_deployed(state, service).then(|| Box::new(service.spec.clone()));
     let remade = remakes(state, &service.spec, &spec);
+    let unprepared = unprepared_version(service);
     let addresses = network::addresses(state, &spec, &service.addresses)?;
     let service = state
         .service_mut(id)
@@ -266,7 +292,9 @@ pub(super) fn roll_back(
     state.set_addresses(id, addresses);
     rebalance::stop(state, change, id)?;
     begin(state, change, id, UpdateState::RollbackStarted, message);
-    Ok(vec![Changed::Service(id.clone())])
+    let mut changed = vec![Changed::Service(id.clone())];
+    changed.extend(withdraw(state, change, id, unprepared)?);
+    Ok(changed)
 }
 
 /// The specification that a rollback would restore.

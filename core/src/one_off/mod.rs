@@ -19,7 +19,8 @@
 //! # Invariants
 //!
 //! - A service has at most one step with a live task, and step N starts only after step N-1 has completed.
-//! - No task of a new version starts before all its steps have completed. A rollback runs no step.
+//! - No task of a new version starts before all its steps have completed. A rollback runs no step. Tasks that still
+//!   wait when their version is replaced are withdrawn (`apply/update.rs`).
 //! - The command of a run starts at most once: a second task of its job finds no client.
 //! - A run without a command is the only writer of its data, but for runs with a command (`rules/sole_writer.rs`).
 //! - A canary or blue-green update starts its new tasks after the steps, and keeps the old ones meanwhile.

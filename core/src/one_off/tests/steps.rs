@@ -410,3 +410,28 @@ fn the_steps_of_a_further_update_keep_the_deployed_tasks_and_not_the_unproven_on
         assert_eq!(placed(&world), ["whoami"; 4]);
     }
 }
+
+#[test]
+fn a_version_whose_steps_have_not_completed_never_starts() {
+    for keeps_steps in [true, false] {
+        let mut world = World::new(2);
+        world.create(1, with_steps(&["migrate"]));
+        world.settle();
+        // Another version, and the same one again after its update has paused.
+        for image in ["v2", "v2"] {
+            reach(&mut world, FIRST, TaskState::Failed);
+            release(&mut world, image);
+            assert!(placed(&world).is_empty(), "{:?}", world.lines());
+        }
+        world.update(1, |spec| {
+            spec.task.containers[0].image = "v3".to_owned();
+            spec.pre_start.retain(|_| keeps_steps);
+        });
+        world.settle();
+        if keeps_steps {
+            assert!(placed(&world).is_empty(), "{:?}", world.lines());
+            reach(&mut world, FIRST, TaskState::Complete);
+        }
+        assert_eq!(placed(&world), ["v3", "v3"]);
+    }
+}
