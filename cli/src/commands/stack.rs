@@ -88,7 +88,7 @@ pub(crate) async fn exec(mut args: ExecArgs, prefer: Prefer, client: &Client) ->
 /// # Errors
 /// As [`super::run::run`].
 pub(crate) async fn run_once(mut args: RunArgs, client: &Client) -> Result<ExitCode> {
-    args.service = name::target(args.service, Prefer::Cluster, client).await;
+    args.service = name::target(args.service, Prefer::Local, client).await;
     match super::job_request::asked_for(&args, client).await? {
         Some(job) => super::job_request::run(&job, client).await,
         None => super::run::run(args, client).await,
