@@ -423,6 +423,7 @@ fn a_version_whose_steps_have_not_completed_never_starts() {
             release(&mut world, image);
             assert!(placed(&world).is_empty(), "{:?}", world.lines());
         }
+        reach(&mut world, FIRST, TaskState::Failed);
         world.update(1, |spec| {
             spec.task.containers[0].image = "v3".to_owned();
             spec.pre_start.retain(|_| keeps_steps);
