@@ -174,7 +174,6 @@ fn taken_back(outcomes: Vec<Outcome>) -> Vec<u64> {
 }
 
 /// At 8 requests a second.
-#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
 fn check_taken_back(new: Quality, most_requests: u64) {
     let mut late = Vec::new();
     for (name, edit) in STRATEGIES {
@@ -194,7 +193,6 @@ fn check_taken_back(new: Quality, most_requests: u64) {
 }
 
 /// The cases are requests in each tick, and errors in 1,000 requests of both versions.
-#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
 fn check_healthy((name, edit): (&str, Edit)) {
     let cases = [(1, 0), (1, 5), (16, 5), (16, 50), (4, 20)];
     let mut seeds = Vec::new();
