@@ -79,6 +79,32 @@ fn replaces(later: &PortSpec, earlier: &PortSpec) -> bool {
     !has_route || !old.can_share() || is_same
 }
 
+/// The error for a port that excludes `theirs`, which the service `other` publishes.
+fn clash(port: &PortSpec, theirs: &PortSpec, other: &str) -> String {
+    let (number, own) = (port.published, &port.options);
+    let taken = format!("is already published by service {other}");
+    if own.route.is_none() && theirs.options.route.is_none() {
+        return format!("port {number} {taken}: choose another port");
+    }
+    let names = theirs.options.names();
+    let shared = own.names().iter().find(|name| names.contains(name));
+    let is_same_route = own.can_share()
+        && theirs.options.can_share()
+        && own.tls.is_some() == theirs.options.tls.is_some()
+        && own.prefix() == theirs.options.prefix()
+        && (shared.is_some() || (names.is_empty() && own.names().is_empty()));
+    if is_same_route {
+        let (name, path) = (shared.map_or("", String::as_str), own.prefix());
+        return format!(
+            "route {name}{path}/ on port {number} {taken}: choose another name or path"
+        );
+    }
+    format!(
+        "port {number} {taken}: choose another port, or give both services different names or paths, and the same cert \
+         or none"
+    )
+}
+
 /// Reports a port that two services publish. `items` are the services in the file, in the same order.
 pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
     let mut published: BTreeMap<u16, Vec<(&str, &PortSpec)>> = BTreeMap::new();
@@ -95,15 +121,8 @@ pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
                 continue;
             };
             let field = item.entry("ports");
-            let remedy = if port.options.route.is_some() || theirs.options.route.is_some() {
-                "choose another port, or give both services different names or paths, and the same cert or none"
-            } else {
-                "choose another port"
-            };
-            field.as_ref().unwrap_or(item).error(format!(
-                "port {} is already published by service {other}: {remedy}",
-                port.published
-            ));
+            let message = clash(port, theirs, other);
+            field.as_ref().unwrap_or(item).error(message);
             // One error is enough for a range.
             break;
         }
