@@ -110,7 +110,7 @@ TEST = $(CARGO) test --workspace --locked --no-fail-fast
 # The same with a fixed seed (SEED=N chooses another). It repeats tests that only missed a time limit.
 RUN = CARGO='$(CARGO)' integration-tests/run-tests
 # The same build. Only `cargo build` lists the sources of a program, by which tests on hosts see that it is current.
-BUILD = $(CARGO) build --workspace --locked
+BUILD = $(CARGO) build --workspace --locked --exclude swarmlet-bench
 
 # Test targets are found by their files, so each new one belongs to a suite.
 test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests/*.rs) $(1:%=%/tests/*/main.rs)))))
@@ -198,7 +198,9 @@ test-crates:
 test-promises:
 	$(RUN) --test clusters -- $(PROMISES) --test-threads=1
 
+# One of them uses the traffic generator of the benchmarks.
 test-other-hosts:
+	$(CARGO) build --workspace --locked --bin bench
 	$(RUN) $(HOST_TESTS:%=--test %) -- $(PROMISES:%=--skip %) --test-threads=$(HOST_THREADS)
 
 # Unit tests of the benchmarks and of other programs. They would make the build of `make test` longer.
@@ -231,9 +233,10 @@ test-machines: ## Installs, upgrades, reboots and removes a cluster on two virtu
 	$(BUILD) --bins --test machines
 	SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
 
-# Benchmarks write their reports to target/bench. ROUNDS=N sets the number of rounds.
-BENCH = $(TARGET_DIR)/$(TRIPLE)/release
+# Benchmarks write their reports to target/bench. ROUNDS=N sets the number of rounds, and ARGS=--help lists the options.
 BENCH_OUT = $(abspath $(TARGET_DIR))/bench
+SWARMLET_TO_MEASURE = $(or $(SWARMLET_BIN),$(TARGET_DIR)/$(TRIPLE)/release/swarmlet)
+BENCH = SWARMLET_BIN='$(SWARMLET_TO_MEASURE)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench: bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster ## Every benchmark (as root).
 
@@ -241,24 +244,24 @@ bench-core: ## Decisions over large clusters, and how their time grows.
 	SWARMLET_BENCH_OUT=$(BENCH_OUT) $(CARGO) bench --locked -p swarmlet-core --bench passes --bench placement
 
 bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (as root; 20 minutes).
-	$(BENCH)/bench-lb --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+	$(BENCH)
 
 bench-tls: bench-binaries ## The cost of HTTPS and of routes, compared with HAProxy (as root).
-	$(BENCH)/bench-tls --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+	$(BENCH)
 
-bench-mesh: bench-binaries ## Short connections into a container, compared with HAProxy and nft (as root; 2 minutes).
-	$(BENCH)/bench-mesh --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+bench-mesh: bench-binaries ## Published ports on both paths, compared with nft and HAProxy (as root; 5 minutes).
+	$(BENCH)
 
-bench-network: bench-binaries ## Containers on two hosts, compared with Docker Swarm's overlay network (as root; 4 minutes).
-	$(BENCH)/bench-network --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+bench-network: bench-binaries ## Networks on both paths, compared with Docker Swarm's overlay network (as root; 7 minutes).
+	$(BENCH)
 
 bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgrades under load (as root; 5 minutes).
-	$(BENCH)/bench-node --out $(BENCH_OUT) $(ARGS)
+	$(BENCH)
 
 bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image.
-	$(BENCH)/bench-cluster --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+	$(BENCH)
 
 bench-binaries:
-	integration-tests/install-bench-prerequisites
-	$(CARGO) build --release --locked
-	$(CARGO) build --release --locked -p swarmlet-integration-tests --bins
+	bench/install-bench-prerequisites
+	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
+	$(CARGO) build --workspace --locked --bin bench --bin test-reaper

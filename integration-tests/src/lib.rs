@@ -14,7 +14,6 @@
 //! Start reading at [`Hosts`], then [`Host`]. `tests/harness.rs` shows how to
 //! use them, without swarmlet.
 
-pub mod bench;
 mod binary;
 pub mod cleanup;
 mod command;
@@ -56,8 +55,9 @@ pub use load::{Load, RunningLoad};
 pub use load_report::LoadReport;
 pub use loopback::Loopback;
 pub use namespace::Namespace;
-pub use process::{Process, processes};
+pub use process::{Process, processes, resident_bytes};
 pub use registry::{Asked, Registry};
+pub use run::Run;
 pub use rustix::process::{Pid, Signal};
 pub use seed::seed;
 pub use shared::{Alone, SharedHosts, alone};

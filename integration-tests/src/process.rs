@@ -2,6 +2,7 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt};
 
+use anyhow::Context as _;
 use rustix::process::Pid;
 
 /// A process, in its state when [`processes`] was called.
@@ -72,6 +73,19 @@ pub fn processes() -> io::Result<Vec<Process>> {
         found.extend(pid.and_then(Process::read));
     }
     Ok(found)
+}
+
+/// The resident memory of a process.
+///
+/// # Errors
+///
+/// If the process has ended.
+pub fn resident_bytes(pid: Pid) -> anyhow::Result<u64> {
+    let path = format!("/proc/{}/status", pid.as_raw_nonzero());
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    Ok(kibibytes.with_context(|| format!("no VmRSS in {path}"))? * 1024)
 }
 
 /// The inode of a process's network namespace.

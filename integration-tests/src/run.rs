@@ -4,7 +4,7 @@ use std::{
     fs,
     io::PipeWriter,
     os::unix::process::CommandExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
     time::Instant,
@@ -12,11 +12,11 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{Process, cleanup, sibling_binary};
+use crate::{Namespace, Process, cleanup, sibling_binary};
 
 /// The directory and the reaper of one run. Dropping this removes everything.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub struct Run {
     pub(crate) name: String,
     pub(crate) directory: PathBuf,
     reaper: Child,
@@ -25,7 +25,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn begin() -> Result<Self> {
+    /// Creates the directory and starts the reaper.
+    ///
+    /// # Errors
+    ///
+    /// If `test-reaper` has not been built.
+    pub fn begin() -> Result<Self> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let pid = rustix::process::getpid();
         let own = Process::read(pid).context("cannot read the own process in /proc")?;
@@ -48,6 +53,21 @@ impl Run {
             reaper,
             alive: Some(writer),
         })
+    }
+
+    /// Creates namespaces without an engine. Drop the run first: it finds processes by their namespaces.
+    ///
+    /// # Errors
+    ///
+    /// Without root.
+    pub fn namespace(&self, name: &str) -> Result<Namespace> {
+        Namespace::create(&self.name, name, &self.directory.join(name))
+    }
+
+    /// The directory with all files of this run.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 }
 

@@ -1,10 +1,6 @@
 //! Where the figures go, and what they are figures of.
 
-#[path = "../../../integration-tests/src/bench/machine.rs"]
-#[allow(
-    unreachable_pub,
-    reason = "the library that the file belongs to exports it"
-)]
+#[path = "../../../bench/src/machine.rs"]
 mod machine;
 
 use std::io::{self, Write as _};

@@ -117,9 +117,9 @@ fn many<T: Send + 'static>(
 /// answer, after which the client closes; how many were served, and what failed.
 fn short(client: &Namespace, target: SocketAddr) -> Result<(u64, Value)> {
     let target = target.to_string();
-    let words = ["short", "--client-closes", "--target", &target];
+    let words = ["traffic", "short", "--client-closes", "--target", &target];
     let amount = ["--connections", "32", "--warm-up-ms", "0"];
-    let program = sibling_binary("bench-traffic")?;
+    let program = sibling_binary("bench")?;
     let milliseconds = WINDOW.as_millis().to_string();
     let window = ["--window-ms", &milliseconds];
     let printed = client
@@ -139,8 +139,16 @@ fn short_connections_that_clients_close_do_not_use_up_the_ports() {
     let cluster = Cluster::start(1).unwrap();
     let (balancer, server) = (&cluster.hosts[0], &cluster.hosts[1]);
     // The least that a server can do, so that what is measured is the way to it.
-    let words = ["backend", "--forever", "--port", "80", "--ports", "1"];
-    let binary = sibling_binary("bench-traffic").unwrap();
+    let words = [
+        "traffic",
+        "backend",
+        "--forever",
+        "--port",
+        "80",
+        "--ports",
+        "1",
+    ];
+    let binary = sibling_binary("bench").unwrap();
     server
         .import(&Image::new("short", &binary, &words))
         .unwrap();

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use swarmlet_integration_tests::{
     Host,
-    bench::resident_bytes,
     measured::{at_most, within},
-    wait_until,
+    resident_bytes, wait_until,
 };
 
 use super::{

@@ -1,0 +1,73 @@
+//! Compares swarmlet with Docker Swarm on the same three hosts, with the same engines and the same commands.
+//!
+//! The results come from the engines and from the replies to commands, not from the systems' own reports. See
+//! `cluster/method.md`.
+
+mod engine;
+mod images;
+mod moves;
+mod rest;
+mod scaling;
+mod story;
+mod system;
+
+use anyhow::Result;
+use clap::Args;
+use swarmlet_integration_tests::{Hosts, Image};
+
+use crate::{peers, report::Subject, session::Session};
+
+const SUBJECT: Subject = Subject {
+    name: "cluster",
+    title: "swarmlet compared with Docker Swarm",
+    method: include_str!("cluster/method.md"),
+};
+
+/// Measurements that need much time or space, and so run only on request.
+#[derive(Args)]
+pub(crate) struct Instead {
+    /// Instead, compare the move of a volume with `tar | tar`, and write moves.md. The volume has so many files of 20 kB.
+    #[arg(long, value_name = "FILES", num_args = 0..=1, default_missing_value = "100000")]
+    moves: Option<usize>,
+    /// Instead, compare the deployment of a changed line with `docker save | ssh`, and write images.md. Then deploy an image
+    /// of so many megabytes; the engines need five times as much memory.
+    #[arg(long, value_name = "MB", num_args = 0..=1, default_missing_value = "2000", conflicts_with = "moves")]
+    images: Option<u64>,
+}
+
+impl Instead {
+    pub(crate) fn subject(&self) -> Subject {
+        match (self.moves, self.images) {
+            (Some(_), _) => moves::SUBJECT,
+            (_, Some(_)) => images::SUBJECT,
+            (None, None) => SUBJECT,
+        }
+    }
+}
+
+pub(crate) fn measure(session: &mut Session, instead: &Instead) -> Result<()> {
+    if let Some(files) = instead.moves {
+        let hosts = start(session, 3)?;
+        return moves::measure(session, &hosts, files);
+    }
+    if let Some(large) = instead.images {
+        let hosts = start(session, 4)?;
+        return images::measure(session, &hosts, large);
+    }
+    let mut on_new_hosts = |table, measure: fn(&mut Session, &Hosts) -> Result<()>| {
+        session.part(table, |session| {
+            let hosts = start(session, 3)?;
+            measure(session, &hosts)
+        });
+    };
+    on_new_hosts(scaling::TABLE, scaling::measure);
+    on_new_hosts(story::TABLE, story::measure);
+    on_new_hosts(rest::TABLE, rest::measure);
+    Ok(())
+}
+
+fn start(session: &mut Session, count: u8) -> Result<Hosts> {
+    let hosts = Hosts::start(count, &Image::whoami()?)?;
+    session.uses(peers::engine_version(&hosts[0])?);
+    Ok(hosts)
+}

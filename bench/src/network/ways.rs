@@ -1,0 +1,182 @@
+//! Three networks on two hosts. Each has a client's container and a server on the first host, and a server on the second.
+
+use std::{env, net::Ipv4Addr, thread};
+
+use anyhow::{Context, Result, anyhow};
+use swarmlet_integration_tests::{Host, Hosts, Pid};
+
+use super::Row;
+use crate::{
+    nodes::{self, SERVER_PORT},
+    testbed::{forget_closed_connections, use_all_ports},
+    way::Way,
+};
+
+/// The port of the servers without a container.
+const HOST_PORT: u16 = 8_080;
+
+const KERNEL: &str = "kernel";
+const RELAY: &str = "relay";
+const OVERLAY: &str = "overlay";
+
+/// Where client and server are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    OneHost,
+    TwoHosts,
+}
+
+/// The containers of one network.
+struct Network {
+    client: Pid,
+    near: Ipv4Addr,
+    far: Ipv4Addr,
+}
+
+/// A network that could not be set up fails only its rows.
+pub(super) struct Networks<'a> {
+    hosts: [&'a Host; 2],
+    kernel: Result<Network>,
+    relay: Result<Network>,
+    overlay: Result<Network>,
+}
+
+impl<'a> Networks<'a> {
+    pub(super) fn start(hosts: &'a Hosts) -> Result<Self> {
+        let hosts = [&hosts[0], &hosts[1]];
+        nodes::form(&hosts, "worker")?;
+        for host in hosts {
+            forget_closed_connections(host.namespace().holder())?;
+        }
+        Ok(thread::scope(|scope| {
+            let started = [
+                scope.spawn(|| swarmlet(hosts, KERNEL, "--forward kernel")),
+                scope.spawn(|| swarmlet(hosts, RELAY, "")),
+                scope.spawn(|| overlay(hosts)),
+            ];
+            let [kernel, relay, overlay] = started.map(|it| {
+                it.join()
+                    .unwrap_or_else(|_| Err(anyhow!("a thread panicked")))
+            });
+            Self {
+                hosts,
+                kernel,
+                relay,
+                overlay,
+            }
+        }))
+    }
+
+    pub(super) fn way(&self, row: Row, place: Place) -> Result<Way> {
+        let passed = match place {
+            Place::OneHost => &self.hosts[..1],
+            Place::TwoHosts => &self.hosts[..],
+        };
+        let (network, proxies) = match row {
+            Row::Kernel | Row::KernelAgain => (&self.kernel, Vec::new()),
+            Row::Overlay => (&self.overlay, Vec::new()),
+            Row::Relay => (
+                &self.relay,
+                passed
+                    .iter()
+                    .map(|host| host.balancer())
+                    .collect::<Result<_>>()?,
+            ),
+            Row::Direct => return direct(self.hosts[0], passed[passed.len() - 1]),
+        };
+        let network = network.as_ref().map_err(|error| anyhow!("{error:#}"))?;
+        let address = if place == Place::OneHost {
+            network.near
+        } else {
+            network.far
+        };
+        Ok(Way {
+            client: network.client,
+            target: (address, SERVER_PORT).into(),
+            host: Some(self.hosts[0].namespace().holder()),
+            proxies,
+        })
+    }
+}
+
+/// The names of a network's containers, with their hosts.
+fn members<'a>([first, second]: [&'a Host; 2], network: &str) -> [(String, &'a Host); 3] {
+    [("client", first), ("near", first), ("far", second)]
+        .map(|(role, host)| (format!("{network}-{role}"), host))
+}
+
+/// The client uses the addresses of the services, to which their names resolve.
+fn swarmlet(hosts: [&Host; 2], name: &str, flags: &str) -> Result<Network> {
+    let manager = hosts[0];
+    nodes::swarmlet(manager, &format!("network create {flags} {name}"))?;
+    let members = members(hosts, name);
+    for (service, host) in &members {
+        nodes::create_server(manager, host, service, &format!("--network={name}"))?;
+    }
+    let client = prepare(
+        members
+            .iter()
+            .map(|(service, host)| nodes::task(host, service)),
+    )?;
+    let services = nodes::services(manager, name)?;
+    let address = |(service, _): &(String, &Host)| {
+        let found = services.iter().find(|it| it["Name"] == **service);
+        let address = found.and_then(|it| it["VIP"].as_str()?.split('/').next()?.parse().ok());
+        address.with_context(|| format!("no address of {service} in {services:?}"))
+    };
+    Ok(Network {
+        client,
+        near: address(&members[1])?,
+        far: address(&members[2])?,
+    })
+}
+
+/// Containers instead of services: the address of a service would need IPVS, which not every kernel has.
+fn overlay(hosts: [&Host; 2]) -> Result<Network> {
+    nodes::form_swarm(&hosts, "worker")?;
+    nodes::create_overlay(hosts[0], OVERLAY)?;
+    let members = members(hosts, OVERLAY);
+    for (name, host) in &members {
+        nodes::docker(
+            host,
+            &format!("run --detach --network {OVERLAY} --name {name} traffic"),
+        )?;
+    }
+    let client = prepare(
+        members
+            .iter()
+            .map(|(name, host)| nodes::process(host, name)),
+    )?;
+    let address = |(name, host): &(String, &Host)| nodes::address(host, name, OVERLAY);
+    Ok(Network {
+        client,
+        near: address(&members[1])?,
+        far: address(&members[2])?,
+    })
+}
+
+/// Prepares containers for many short connections, and returns the first one, which is the client's.
+fn prepare(containers: impl Iterator<Item = Result<Pid>>) -> Result<Pid> {
+    let containers = containers.collect::<Result<Vec<_>>>()?;
+    containers
+        .iter()
+        .copied()
+        .try_for_each(forget_closed_connections)?;
+    use_all_ports(containers[0])?;
+    Ok(containers[0])
+}
+
+fn direct(client: &Host, server: &Host) -> Result<Way> {
+    let words = format!("traffic backend --forever --port {HOST_PORT} --ports 1");
+    server.spawn(
+        "server",
+        env::current_exe()?,
+        &Vec::from_iter(words.split(' ')),
+    )?;
+    Ok(Way {
+        client: client.namespace().holder(),
+        target: (server.address(), HOST_PORT).into(),
+        host: None,
+        proxies: Vec::new(),
+    })
+}

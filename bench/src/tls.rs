@@ -1,0 +1,49 @@
+//! Measures what HTTPS and routes cost in the stand-alone balancer and in HAProxy. See `tls/method.md`.
+
+mod routes;
+mod servers;
+mod workload;
+
+use anyhow::{Context, Result};
+
+use crate::{
+    peers,
+    report::Subject,
+    session::{Comparison, Session},
+    testbed::Testbed,
+};
+use servers::{AGAIN, HAPROXY, SWARMLET};
+use workload::WORKLOADS;
+
+pub(crate) const SUBJECT: Subject = Subject {
+    name: "tls",
+    title: "HTTPS and routes compared with HAProxy",
+    method: include_str!("tls/method.md"),
+};
+
+pub(crate) fn measure(session: &mut Session) -> Result<()> {
+    session.uses(peers::haproxy_version()?);
+    session.uses(peers::version(peers::HAPROXY, "-vv", "Running on OpenSSL")?);
+    session.uses(peers::nginx_version()?);
+    session.uses(peers::version("h2load", "--version", "h2load")?);
+    let testbed = Testbed::start()?;
+    let _endpoint = servers::endpoint(&testbed)?;
+    let window_ms = session.window_ms();
+    for (workload, port) in WORKLOADS.into_iter().zip((8441..).step_by(3)) {
+        session.part(workload.name, |session| {
+            let balancers = servers::balancers(&testbed, port, workload.routes)?;
+            let comparison = Comparison {
+                name: workload.name,
+                about: workload.about,
+                rows: &[SWARMLET, HAPROXY, AGAIN],
+                ratios: &[(SWARMLET, HAPROXY), (SWARMLET, AGAIN)],
+                rounds: session.rounds(),
+            };
+            session.compare(&comparison, |row| {
+                let balancer = balancers.iter().find(|balancer| balancer.name == row);
+                workload.measure(&testbed, balancer.context("not started")?, window_ms)
+            })
+        });
+    }
+    Ok(())
+}
