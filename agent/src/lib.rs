@@ -46,3 +46,4 @@ pub use description::{GenericResources, NodeFacts, describe};
 pub use diagnosis::Watched;
 pub use routing::{RoutedEndpoint, RoutedListener, RoutedTable, SinkError, SinkReport, TableSink};
 pub use store::published_ports;
+pub use swarmlet_core::endpoints::KernelKey;

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use swarmlet_core::endpoints::{Endpoint, EndpointState, Https, ListenAddress, Split, Table};
+use swarmlet_core::endpoints::{
+    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Split, Table,
+};
 use swarmlet_core::model::{LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, TaskId};
 use swarmlet_core::release::Counted;
 use tokio::sync::watch;
@@ -49,6 +51,8 @@ pub struct RoutedTable {
     pub https: Https,
     /// The services whose traffic is divided between two versions.
     pub splits: Vec<Split>,
+    /// `None` until a manager has sent it.
+    pub kernel_key: Option<KernelKey>,
 }
 
 /// A published port.
@@ -156,6 +160,7 @@ pub(crate) fn route(
         listeners,
         https: table.https.clone(),
         splits: table.splits.clone(),
+        kernel_key: table.kernel_key,
     }
 }
 

@@ -35,6 +35,7 @@ fn table() -> Table {
             options: Default::default(),
             endpoints: vec![endpoint],
         }],
+        kernel_key: Some(crate::KernelKey([7; 16])),
         ..Table::default()
     }
 }

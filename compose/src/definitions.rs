@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use swarmlet_core::model::{FileSpec, NAMESPACE_LABEL, NetworkSpec, VolumeDriver};
+use swarmlet_core::model::{FileSpec, Forward, NAMESPACE_LABEL, NetworkSpec, VolumeDriver};
 
 use crate::item::Item;
 use crate::spelling::advice;
@@ -12,14 +12,18 @@ use crate::spelling::advice;
 /// The network of services that name none.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
 
+/// The key that chooses the kernel path for a network.
+pub(crate) const FORWARD: &str = "x-forward";
+
 const COMMON: [&str; 4] = ["name", "external", "labels", "driver"];
-const NETWORK: [&str; 6] = [
+const NETWORK: [&str; 7] = [
     "internal",
     "ipam",
     "attachable",
     "driver_opts",
     "enable_ipv4",
     "enable_ipv6",
+    FORWARD,
 ];
 const VOLUME: [&str; 2] = ["driver_opts", crate::backup::KEY];
 const FILE: [&str; 4] = ["file", "environment", "content", "template_driver"];
@@ -145,6 +149,14 @@ impl<'a> Definitions<'a> {
                     spec.name
                 ));
             }
+            let contradicts =
+                |other: &NetworkSpec| other.name == spec.name && other.forward != spec.forward;
+            if specs.iter().any(contradicts) {
+                network.item.error(format!(
+                    "another network has the same name {} and another {FORWARD}: give both the same value",
+                    spec.name
+                ));
+            }
             specs.push(spec);
         }
         specs
@@ -216,6 +228,9 @@ impl<'a> Definition<'a> {
         if kind == Kind::Network {
             // In the cluster's DNS, a dot separates a service from its network.
             found.name = found.name.replace('.', "-");
+            if let Some(field) = item.entry(FORWARD).filter(|_| found.external) {
+                field.warn("the key has no effect on an external network: set it where the network is created");
+            }
         }
         found
     }
@@ -260,11 +275,18 @@ impl<'a> Definition<'a> {
             internal: false,
             subnet: None,
             mtu: None,
+            forward: Forward::Proxy,
         };
         // The item of an implicit network is the whole file.
         if !self.item.path.is_empty() {
             for field in self.item.entries() {
                 network_setting(&mut spec, &field);
+            }
+            let encrypted = self.item.find("driver_opts.encrypted");
+            if let Some(option) = encrypted.filter(|_| spec.forward == Forward::Kernel) {
+                option.error(format!(
+                    "a network with {FORWARD}: kernel is not encrypted between nodes: remove one of the two keys"
+                ));
             }
         }
         if let Err(error) = spec.validate() {
@@ -289,6 +311,7 @@ fn network_setting(spec: &mut NetworkSpec, field: &Item<'_>) {
         "driver_opts" => network_options(spec, field),
         "enable_ipv4" | "enable_ipv6" => field.ignore("networks of containers use IPv4"),
         "ipam" => ipam(spec, field),
+        FORWARD => spec.forward = field.parsed(str::parse).unwrap_or_default(),
         _ => {}
     }
 }

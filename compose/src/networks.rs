@@ -78,6 +78,9 @@ pub(crate) fn attach(service: &Item<'_>, draft: &mut Draft<'_>) {
                 "link_local_ips" | "mac_address" | "driver_opts" => {
                     option.error("the option is not supported: remove the key");
                 }
+                crate::definitions::FORWARD => option.warn(
+                    "the key has no effect here: move it to the network at the top of the file",
+                ),
                 _ => option.unknown(&KEYS),
             }
         }

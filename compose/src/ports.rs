@@ -17,7 +17,7 @@ use crate::values::proxy_protocol;
 /// The maximum number of ports in a range: each one is an entry of the specification.
 const MAX_RANGE: u16 = 1000;
 
-pub(crate) const KEYS: [&str; 14] = [
+pub(crate) const KEYS: [&str; 15] = [
     "target",
     "published",
     "protocol",
@@ -32,6 +32,7 @@ pub(crate) const KEYS: [&str; 14] = [
     "x-trust-proxy",
     "x-proxy-protocol",
     "x-accept-proxy",
+    "x-forward",
 ];
 
 pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
@@ -185,6 +186,7 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
                 template.options.accept_proxy =
                     networks.filter_map(|one| one.parsed(str::parse)).collect();
             }
+            "x-forward" => template.options.forward = field.parsed(str::parse)?,
             "name" | "app_protocol" => field.ignore("descriptions of ports have no effect"),
             _ => field.unknown(&KEYS),
         }

@@ -4,7 +4,8 @@
 //! depend on a node that joins at the same moment.
 
 use crate::model::{
-    InvalidSpec, NodeDescription, PortMode, PortSpec, PublishedPort, ServiceSpec, Task,
+    Forward, InvalidSpec, NodeDescription, PortMode, PortSpec, Protocol, PublishedPort,
+    ServiceSpec, Task,
 };
 use crate::state::State;
 
@@ -86,6 +87,14 @@ pub fn replicas(
 }
 
 fn published(state: &State, port: &PortSpec) -> Result<(), InvalidSpec> {
+    // Not a rule of `validate`, because a service of version 0.1 may have this port and must stay updatable.
+    if (port.published, port.protocol) == (Forward::KERNEL_PORT, Protocol::Tcp) {
+        return Err(InvalidSpec(format!(
+            "port {} cannot be published: swarmlet reserves it for the kernel path on every node: choose another \
+             published port",
+            port.published
+        )));
+    }
     let mut nodes = state.nodes().map(|node| &node.description);
     let taken = nodes.find_map(|node| {
         let used = node.own_ports().using(port.published, port.protocol)?;
@@ -225,6 +234,22 @@ mod tests {
                  published port, or start the nodes with another --listen-addr, --http-addr or --relay-addr",
             ),
         );
+    }
+
+    #[test]
+    fn only_a_service_that_has_the_port_of_the_kernel_path_may_keep_it() {
+        let reserved = "port 2373 cannot be published: swarmlet reserves it for the kernel path on every node: \
+                        choose another published port";
+        check(|spec| spec.ports = vec![ingress(2373, 80)], Err(reserved));
+        let udp = PortSpec {
+            protocol: Protocol::Udp,
+            ..ingress(2373, 80)
+        };
+        check(|spec| spec.ports = vec![udp], Ok(()));
+        let mut old = spec("ng", 1);
+        old.ports = vec![ingress(2373, 80)];
+        assert_eq!(old.validate(), Ok(()));
+        assert_eq!(service(&world().state, Some(&old), &old), Ok(()));
     }
 
     #[test]

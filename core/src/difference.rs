@@ -17,8 +17,9 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::model::{
-    Check, ContainerSpec, DnsConfig, EngineOptions, FileSpec, HealthCheck, LogDriver, NodeSpec,
-    Placement, ResourceRequirements, Resources, ServiceSpec, Setting, Sidecar, TaskSpec, printable,
+    Check, ContainerSpec, DnsConfig, EngineOptions, FileSpec, HealthCheck, LogDriver, NetworkSpec,
+    NodeSpec, Placement, ResourceRequirements, Resources, ServiceSpec, Setting, Sidecar, TaskSpec,
+    printable,
 };
 
 use found::Found;
@@ -133,6 +134,23 @@ pub fn between_nodes(old: &NodeSpec, new: &NodeSpec) -> Vec<Difference> {
     found.value("role", role, &new.role, text);
     found.value("availability", availability, &new.availability, text);
     found.map("label", labels, &new.labels, values::unless_secret);
+    found.into()
+}
+
+/// The differences between two specifications of a network.
+#[must_use]
+pub fn between_networks(old: &NetworkSpec, new: &NetworkSpec) -> Vec<Difference> {
+    let NetworkSpec {
+        forward,
+        // These never change.
+        name: _,
+        labels: _,
+        internal: _,
+        subnet: _,
+        mtu: _,
+    } = old;
+    let mut found = Found::default();
+    found.value("forward", forward, &new.forward, text);
     found.into()
 }
 

@@ -22,6 +22,7 @@ mod identity;
 mod split;
 mod successor;
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::model::{
@@ -53,6 +54,18 @@ pub struct Table {
     pub https: Https,
     /// The services whose traffic is divided between two versions.
     pub splits: Vec<Split>,
+    /// The manager adds it to the derived table. `None` from managers of version 0.1.
+    pub kernel_key: Option<KernelKey>,
+}
+
+/// The secret with which the kernel paths of all nodes sign their connections to each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct KernelKey(pub [u8; 16]);
+
+impl fmt::Debug for KernelKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KernelKey(…)")
+    }
 }
 
 /// Where clients connect. Only listeners with TLS or routes can share one.
@@ -141,6 +154,7 @@ pub fn derive(state: &State) -> Table {
         relays: containers::relays(state),
         networks: containers::networks(state),
         splits: split::derive(state),
+        kernel_key: None,
     }
 }
 

@@ -28,7 +28,7 @@ use projection::Projection;
 /// A change that a user considers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Create a network.
+    /// Create a network. In a deployment, this also changes the `forward` of an existing one.
     CreateNetwork(NetworkSpec),
     /// Create a secret or a config, or replace the one of this name with another content.
     CreateFile {

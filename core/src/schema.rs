@@ -120,6 +120,15 @@ pub const FEATURES: &[Feature] = &[
             _ => false,
         },
     },
+    Feature {
+        name: "the kernel path",
+        schema: 2,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => spec.ports.iter().any(|it| !it.options.forward.is_proxy()),
+            Asked::Network(spec) => !spec.forward.is_proxy(),
+            _ => false,
+        },
+    },
     ORIGINS,
     // They are never refused: `defaults::choose` leaves them out, and older workers ignore them.
     Feature {

@@ -24,6 +24,7 @@ redacted!(
     JoinRequest,
     JoinSecret,
     JoinTokenResponse,
+    KernelKey,
     LocalJoinRequest,
     RaftMessage,
     RegistryAuth,

@@ -1,7 +1,8 @@
 //! `network create/ls/inspect/rm`.
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use swarmlet_core::model::Cidr;
+use swarmlet_core::model::{Cidr, Forward};
 
 use super::{Filter, InspectFlags, ListFlags};
 use crate::values::key_value;
@@ -31,6 +32,14 @@ pub(crate) struct NetworkCreateArgs {
     /// address pool]
     #[arg(long, value_name = "CIDR")]
     pub(crate) subnet: Option<Cidr>,
+    /// How connections between containers are forwarded; kernel does not encrypt them between nodes
+    #[arg(
+        long,
+        value_name = "MODE",
+        default_value_t,
+        value_parser = PossibleValuesParser::new(["proxy", "kernel"]).try_map(|text| text.parse::<Forward>())
+    )]
+    pub(crate) forward: Forward,
     /// Label of the network
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) label: Vec<(String, String)>,

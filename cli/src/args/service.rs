@@ -76,8 +76,8 @@ pub(crate) struct CreateArgs {
     /// certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain HTTP for these names),
     /// path=/PREFIX (only requests below this path), strip-path (remove the prefix), trust-proxy=NETWORK,
     /// repeatable (keep X-Forwarded-For and -Proto from this network), proxy-protocol=v1|v2 (send the address of the
-    /// client to the task) and accept-proxy=NETWORK, repeatable (require a PROXY header from
-    /// clients in this network)
+    /// client to the task), accept-proxy=NETWORK, repeatable (require a PROXY header from
+    /// clients in this network) and forward=kernel (forward plain TCP in the kernel, past the host's firewall)
     #[arg(short, long, value_name = "PORT", value_parser = port)]
     pub(crate) publish: Vec<PortSpec>,
     /// Connect the containers to a network, optionally with aliases of the service:

@@ -10,6 +10,7 @@ mod files;
 mod hidden;
 mod images;
 mod lost;
+mod networks;
 mod notes;
 mod one_by_one;
 pub(super) mod outcome;
@@ -21,7 +22,7 @@ use anyhow::{Result, anyhow, bail};
 use ring::rand::SystemRandom;
 use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::edit;
-use swarmlet_core::model::{DeploymentId, Service, ServiceId, ServiceSpec};
+use swarmlet_core::model::{DeploymentId, NetworkSpec, Service, ServiceId, ServiceSpec};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -142,7 +143,7 @@ impl<'a> Changes<'a> {
         args: &StackDeployArgs,
         client: &Client,
     ) -> Result<Self> {
-        let networks = new_networks(stack, client).await?;
+        let networks = put_networks(stack, client).await?;
         let (existing, mut pruned) = services(stack, client).await?;
         let running = existing.values().map(|service| &service.spec);
         if let Some(error) = hidden::error(&stack.filled, running) {
@@ -244,27 +245,18 @@ fn removal(service: &Service) -> v1::RemoveServiceRequest {
     v1::RemoveServiceRequest { id }
 }
 
-/// The requests for the networks that do not exist yet.
-async fn new_networks(stack: &Stack, client: &Client) -> Result<Vec<v1::CreateNetworkRequest>> {
+/// The requests for the networks that do not exist yet, or get another `forward`.
+async fn put_networks(stack: &Stack, client: &Client) -> Result<Vec<v1::CreateNetworkRequest>> {
     let existing = client.networks(None).await?;
-    let mut requests = Vec::new();
-    for spec in &stack.networks {
-        match existing.iter().find(|one| one.spec.name == spec.name) {
-            None => requests.push(v1::CreateNetworkRequest {
-                spec: Some(spec.into()),
-            }),
-            Some(one) if one.spec == *spec => {}
-            Some(one) if one.spec.satisfies(spec) => eprintln!(
-                "warning: network {} exists without the MTU of the file: rename it in the file to apply the MTU",
-                spec.name
-            ),
-            Some(_) => bail!(
-                "network {} exists with other settings: remove it with swarmlet network rm, or rename it in the file",
-                spec.name
-            ),
-        }
+    let existing: Vec<_> = existing.iter().map(|one| &one.spec).collect();
+    let compared = networks::compare(&stack.networks, &existing)?;
+    for warning in &compared.warnings {
+        eprintln!("warning: {warning}");
     }
-    Ok(requests)
+    let request = |spec: &NetworkSpec| v1::CreateNetworkRequest {
+        spec: Some(spec.into()),
+    };
+    Ok(compared.put.iter().map(request).collect())
 }
 
 /// The services of the cluster that have names in the files, and the other ones of this stack.

@@ -1,7 +1,7 @@
 //! `network create/ls/inspect/rm`.
 
 use anyhow::Result;
-use swarmlet_core::model::{Network, NetworkSpec};
+use swarmlet_core::model::{Forward, Network, NetworkSpec};
 use swarmlet_proto::v1;
 
 use super::{Failures, check_filters, label_matches, passes, print_inspected};
@@ -31,8 +31,10 @@ async fn create(args: NetworkCreateArgs, client: &Client) -> Result<()> {
         internal: args.internal,
         subnet: args.subnet,
         mtu: None,
+        forward: args.forward,
     };
     spec.validate()?;
+    let warning = unencrypted(&spec);
     let spec = Some((&spec).into());
     let answer = call(
         client
@@ -40,8 +42,21 @@ async fn create(args: NetworkCreateArgs, client: &Client) -> Result<()> {
             .create_network(v1::CreateNetworkRequest { spec }),
     )
     .await?;
+    if let Some(warning) = warning {
+        eprintln!("warning: {warning}");
+    }
     print(&format!("{}\n", answer.id))?;
     Ok(())
+}
+
+/// The warning for a network that begins to use the kernel path.
+pub(super) fn unencrypted(spec: &NetworkSpec) -> Option<String> {
+    (spec.forward == Forward::Kernel).then(|| {
+        format!(
+            "network {} uses the kernel path: its traffic between nodes is not encrypted (see docs/kernel-path.md)",
+            spec.name
+        )
+    })
 }
 
 async fn ls(args: &NetworkLsArgs, client: &Client) -> Result<()> {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use serde::Serialize;
-use swarmlet_core::model::{Network, Node, NodeId, Service, Task};
+use swarmlet_core::model::{Forward, Network, Node, NodeId, Service, Task};
 
 use super::{Row, columns, natural};
 
@@ -20,10 +20,12 @@ pub(crate) struct NetworkRow {
     internal: bool,
     /// Number of services in the network.
     services: usize,
+    forward: Forward,
 }
 
 impl Row for NetworkRow {
-    const HEADERS: &'static [&'static str] = &["ID", "NAME", "SUBNET", "INTERNAL", "SERVICES"];
+    const HEADERS: &'static [&'static str] =
+        &["ID", "NAME", "SUBNET", "INTERNAL", "SERVICES", "FORWARD"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -32,6 +34,7 @@ impl Row for NetworkRow {
             self.subnet.clone(),
             self.internal.to_string(),
             self.services.to_string(),
+            self.forward.to_string(),
         ]
     }
 
@@ -50,6 +53,7 @@ pub(crate) fn network_rows(networks: &[Network], services: &[Service]) -> Vec<Ne
             subnet: network.subnet.to_string(),
             internal: network.spec.internal,
             services: services.iter().filter(|one| is_in(one, network)).count(),
+            forward: network.spec.forward,
         })
         .collect();
     rows.sort_by(|a, b| natural(&a.name, &b.name));
@@ -140,6 +144,9 @@ impl fmt::Display for InspectedNetwork {
         if let Some(mtu) = network.spec.mtu {
             writeln!(f, "MTU:       {mtu}")?;
         }
+        if network.spec.forward == Forward::Kernel {
+            writeln!(f, "Forward:   kernel (not encrypted between nodes)")?;
+        }
         if services.is_empty() {
             return writeln!(f, "Services:  none");
         }
@@ -168,5 +175,33 @@ impl fmt::Display for InspectedNetwork {
             &["SERVICE", "ADDRESS", "NODE", "LISTENS ON"],
             &rows,
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::{NetworkId, NetworkSpec, Timestamp, Version};
+
+    use super::*;
+
+    #[test]
+    fn the_kernel_path_is_shown() {
+        let check = |forward| {
+            let network = Network {
+                id: NetworkId::from_random(1),
+                version: Version(1),
+                created_at: Timestamp(0),
+                spec: NetworkSpec::default().with_forward(forward),
+                subnet: "10.5.0.0/24".parse().unwrap(),
+                last: Ipv4Addr::UNSPECIFIED,
+            };
+            let cell = network_rows(std::slice::from_ref(&network), &[])[0]
+                .cells()
+                .pop();
+            assert_eq!(cell, Some(forward.to_string()));
+            InspectedNetwork::new(network, &[], &[], &BTreeMap::new()).to_string()
+        };
+        assert!(check(Forward::Kernel).contains("Forward:   kernel (not encrypted"));
+        assert!(!check(Forward::Proxy).contains("Forward"));
     }
 }

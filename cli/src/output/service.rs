@@ -213,7 +213,9 @@ fn published(port: &PortSpec) -> String {
         .as_ref()
         .map(|tls| format!(" tls={}", tls.names.join(",")));
     let route = port.options.route_text().replacen(',', " ", 1);
-    let names = names.unwrap_or_default() + &route;
+    let forward = port.options.forward.chosen();
+    let forward = forward.map(|forward| format!(" forward={forward}"));
+    let names = names.unwrap_or_default() + &route + &forward.unwrap_or_default();
     format!(
         "{at}:{}->{}/{}{names}",
         port.published, port.target, port.protocol

@@ -315,6 +315,8 @@ fn objects_are_shown_to_people() {
     ] {
         assert!(text.contains(part), "{part:?} in:\n{text}");
     }
+    ng.spec.ports[0].options.forward = swarmlet_core::model::Forward::Kernel;
+    assert!(pretty_service(&ng, NOW).contains(" *:8080->80/tcp forward=kernel ingress\n"));
     let status = ng.update_status.as_mut().unwrap();
     status.state = UpdateState::Completed;
     let text = pretty_service(&ng, NOW);

@@ -184,6 +184,11 @@ fn other_keys_with_x_do_what_their_flags_do() {
     );
     same(
         "user: web",
+        "ports: [{published: 80, target: 8080, x-forward: kernel}]",
+        "--publish-add=80:8080,forward=kernel",
+    );
+    same(
+        "user: web",
         "ports: [{published: 80, target: 81, x-host: [b.test, A.test], x-path: /a/, x-strip-path: true}, \
          {published: 80, target: 81, x-path: /b, x-trust-proxy: 10.0.0.0/8}]",
         "--publish-add=80:81,host=a.test,b.test,path=/a,strip-path --publish-add=80:81,path=/b,trust-proxy=10.0.0.0/8",

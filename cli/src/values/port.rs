@@ -1,11 +1,11 @@
 //! Published ports: `80:80`, `8080:80/tcp`, `published=8080,target=80,mode=host,protocol=tcp`;
-//! both forms accept the additional options `,proxy-protocol=v2`,
+//! both forms accept the additional options `,forward=kernel`, `,proxy-protocol=v2`,
 //! `,accept-proxy=10.0.0.0/8`, `,tls=NAME[,NAME…][,cert=SECRET][,raw]`, and for routes
 //! `,host=NAME[,NAME…]`, `,path=/api[,strip-path]` and `,trust-proxy=10.0.0.0/8`.
 
 use std::net::IpAddr;
 
-use swarmlet_core::model::{PortMode, PortRoute, PortSpec, Protocol};
+use swarmlet_core::model::{Forward, PortMode, PortRoute, PortSpec, Protocol};
 
 use super::proxy_protocol;
 
@@ -26,7 +26,7 @@ pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
         if !balancer_option(&mut port, &key, value)? {
             return Err(format!(
                 "invalid field key: {key}: only tls, cert, raw, host, path, strip-path, trust-proxy, \
-                 proxy-protocol and accept-proxy can follow {first}; the long form is published=…,target=…,{key}={value}"
+                 proxy-protocol, accept-proxy and forward can follow {first}; the long form is published=…,target=…,{key}={value}"
             ));
         }
     }
@@ -115,7 +115,7 @@ fn long(text: &str) -> Result<PortSpec, String> {
             _ => {
                 return Err(format!(
                     "invalid field key: {key}: expected target, published, protocol, mode, \
-                     host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol or accept-proxy"
+                     host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol, accept-proxy or forward"
                 ));
             }
         }
@@ -155,6 +155,11 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
 fn balancer_option(port: &mut PortSpec, key: &str, value: &str) -> Result<bool, String> {
     match key {
         "proxy-protocol" => port.proxy_protocol = Some(proxy_protocol(value)?),
+        "forward" => {
+            port.options.forward = value
+                .parse::<Forward>()
+                .map_err(|error| error.to_string())?;
+        }
         "accept-proxy" => {
             let network = value
                 .parse()
@@ -335,6 +340,18 @@ mod tests {
     }
 
     #[test]
+    fn forward_follows_both_forms() {
+        for (text, expected) in [
+            ("80:8080", Forward::Proxy),
+            ("80:8080,forward=proxy", Forward::Proxy),
+            ("80:8080,forward=kernel", Forward::Kernel),
+            ("forward=kernel,published=80,target=8080", Forward::Kernel),
+        ] {
+            assert_eq!(port(text).unwrap().options.forward, expected, "{text}");
+        }
+    }
+
+    #[test]
     fn a_port_may_be_for_the_node_itself() {
         for (text, expected) in [
             ("127.0.0.1:8080:80", "127.0.0.1"),
@@ -401,7 +418,7 @@ mod tests {
             ),
             (
                 "80:80,mode=host",
-                "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol and accept-proxy can follow 80:80; the long form is published=…,target=…,mode=host",
+                "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
             ),
             (
                 "80:80,path=/a,path=/b",
@@ -411,12 +428,16 @@ mod tests {
                 "80:80,host=a.test,strippath",
                 "invalid field: strippath: expected strip-path or KEY=VALUE; for a further name without a dot, write host=strippath",
             ),
+            (
+                "80:80,forward=kernal",
+                "invalid forward value \"kernal\": expected kernel or proxy",
+            ),
             ("80:80,path=", "empty path: expected one such as /api, or /"),
             ("80:80,", "invalid field: : expected KEY=VALUE"),
             (
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
-                 host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol or accept-proxy",
+                 host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol, accept-proxy or forward",
             ),
             ("target=80,foo", "invalid field: foo: expected KEY=VALUE"),
         ] {

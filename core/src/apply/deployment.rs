@@ -105,11 +105,9 @@ impl Applying<'_> {
         let (state, change) = (&mut *self.state, self.change);
         match part {
             StackChange::PutNetwork { id, spec } => {
-                let known = state.network_named(&spec.name);
-                if known.is_none_or(|known| known.spec != *spec) {
-                    let changed = network::create(state, change, id, spec)?;
-                    self.note(changed, "network", &spec.name, AppliedAction::Created);
-                }
+                let action = put(state.network_named(&spec.name).is_some());
+                let changed = network::put(state, change, id, spec)?;
+                self.note(changed, "network", &spec.name, action);
             }
             StackChange::PutFile { id, kind, spec } => {
                 let action = put(state.file_named(*kind, &spec.name).is_some());

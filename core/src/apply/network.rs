@@ -52,6 +52,31 @@ pub(super) fn create(
     Ok(changed)
 }
 
+/// Creates a network, or changes the `forward` of one that is equal otherwise. No container notices that change: the
+/// nodes take it from the routing table.
+pub(super) fn put(
+    state: &mut State,
+    change: Change,
+    id: &NetworkId,
+    spec: &NetworkSpec,
+) -> Outcome {
+    let known = state.network_named(&spec.name);
+    let Some(known) = known.filter(|known| known.spec.with_forward(spec.forward) == *spec) else {
+        return create(state, change, id, spec);
+    };
+    if known.spec == *spec {
+        return Ok(Vec::new());
+    }
+    let network = Network {
+        version: change.index,
+        spec: spec.clone(),
+        ..known.clone()
+    };
+    let id = network.id.clone();
+    state.networks.insert(id.clone(), Arc::new(network));
+    Ok(vec![Changed::Network(id)])
+}
+
 /// Gives a service the addresses that it lacks. If the network is full, the service stays without one.
 fn readdress(state: &mut State, change: Change, id: &ServiceId) -> Option<Changed> {
     let service = state.service(id).filter(|service| !service.removing)?;

@@ -69,7 +69,7 @@ pub(super) fn restore(state: &mut State, change: Change, restoration: &Restorati
 
 fn one(state: &mut State, change: Change, part: &StackChange) -> Outcome {
     match part {
-        StackChange::PutNetwork { id, spec } => network::create(state, change, id, spec),
+        StackChange::PutNetwork { id, spec } => network::put(state, change, id, spec),
         StackChange::PutFile { id, kind, spec } => put_file(state, change, id, *kind, spec),
         StackChange::RestoreFile(id) => file::restore(state, change, id),
         StackChange::RetireFile(id) if state.file(id).is_some() => file::retire(state, change, id),

@@ -557,3 +557,47 @@ fn the_last_success_outlives_any_number_of_failures() {
     assert_eq!(shop.history().len(), Deployment::KEPT);
     assert_eq!(shop.images(), ["web v2"]);
 }
+
+#[test]
+fn a_deployment_switches_the_path_of_a_network_and_keeps_its_tasks() {
+    use crate::model::{Attachment, Forward, NetworkId, NetworkSpec};
+
+    let put = |number: u8, forward, internal| StackChange::PutNetwork {
+        id: NetworkId::from_random(number.into()),
+        spec: NetworkSpec {
+            name: "back".to_owned(),
+            forward,
+            internal,
+            ..NetworkSpec::default()
+        },
+    };
+    let mut shop = Shop::new();
+    let mut web = service("web", "v1");
+    web.task.networks = vec![Attachment {
+        network: "back".to_owned(),
+        aliases: Vec::new(),
+    }];
+    let first = vec![put(1, Forward::Proxy, false), shop.put(web)];
+    shop.start(first, None).unwrap();
+    shop.run();
+    let tasks = shop.world.members();
+    assert_eq!(tasks.len(), 1);
+    for (forward, expected) in [
+        (Forward::Kernel, &["updated"][..]),
+        (Forward::Kernel, &[]),
+        (Forward::Proxy, &["updated"]),
+    ] {
+        shop.start(vec![put(2, forward, false)], None).unwrap();
+        shop.run();
+        let state = &shop.world.state;
+        let applied = state.history(STACK).pop().unwrap().applied.iter();
+        let actions: Vec<_> = applied.map(|one| one.action.to_string()).collect();
+        assert_eq!(actions, expected);
+        let network = crate::endpoints::derive(state).networks.remove(0);
+        assert_eq!(network.id, NetworkId::from_random(1));
+        assert_eq!(network.forward, forward);
+        assert_eq!(shop.world.members(), tasks);
+    }
+    let refused = shop.start(vec![put(2, Forward::Kernel, true)], None);
+    assert!(refused.unwrap_err().contains("back"));
+}

@@ -127,6 +127,7 @@ pub(super) fn port(port: &PortSpec) -> String {
             tls.filter(|tls| tls.raw).map(|_| "raw".to_owned()),
             strips.then(|| "strip-path".to_owned()),
             named("trust-proxy", route.and_then(|it| joined(&it.trust_proxy))),
+            named("forward", port.options.forward.chosen()),
         ],
     )
 }

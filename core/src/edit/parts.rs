@@ -58,6 +58,7 @@ const OTHERS: &[Listing] = &[
     ("publish", "ports[].x-accept-proxy", |s, _| ports(s, ",accept-proxy", |port| Some(&port.options.accept_proxy).filter(|list| !list.is_empty()))),
     ("publish", "ports[].x-strip-path", |s, _| ports(s, ",strip-path", |port| port.options.route.as_ref().map(|it| it.strip_path).filter(|strips| *strips))),
     ("publish", "ports[].x-trust-proxy", |s, _| ports(s, ",trust-proxy", |port| port.options.route.as_ref().map(|it| &it.trust_proxy).filter(|list| !list.is_empty()))),
+    ("publish", "ports[].x-forward", |s, _| ports(s, ",forward", |port| port.options.forward.chosen())),
     ("network", "networks", |s, _| named(s.task.networks.iter().map(|one| (&one.network, &one.aliases)))),
     ("mount", "volumes", |_, c| named(c.mounts.iter().map(|one| (&one.target, one)))),
     ("secret", "secrets", |_, c| files(&c.secrets)),

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use super::identity::{self, TaskIdentity};
 use super::{serving_nodes, split, successor, task_node};
 use crate::model::{
-    Cidr, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service, ServiceId,
-    Task, TaskId, TaskState,
+    Cidr, Forward, LbPolicy, NAMESPACE_LABEL, Network, NetworkId, NodeId, NodeState, Service,
+    ServiceId, Task, TaskId, TaskState,
 };
 use crate::removal;
 use crate::state::State;
@@ -29,6 +29,8 @@ pub struct NetworkTable {
     pub name: String,
     /// Whether its containers reach nothing outside their networks.
     pub internal: bool,
+    /// Whether the kernel forwards its connections. This can change while containers run.
+    pub forward: Forward,
     /// Its addresses.
     pub subnet: Cidr,
     /// The services in it.
@@ -107,6 +109,7 @@ pub(super) fn networks(state: &State) -> Vec<NetworkTable> {
         id: network.id.clone(),
         name: network.spec.name.clone(),
         internal: network.spec.internal,
+        forward: network.spec.forward,
         subnet: network.subnet,
         services: state
             .services()

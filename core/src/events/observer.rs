@@ -214,6 +214,11 @@ fn drafts(before: Option<&Object>, after: Option<&Object>, cause: &str) -> Vec<D
         (None, Some(Object::Network(network))) => {
             vec![Draft::new(Action::Create).with("subnet", &network.subnet)]
         }
+        (Some(Object::Network(before)), Some(Object::Network(after)))
+            if before.spec != after.spec =>
+        {
+            vec![Draft::new(Action::Update).with("forward", &after.spec.forward)]
+        }
         (None, Some(Object::File(_) | Object::Volume(_))) => vec![Draft::new(Action::Create)],
         // A version that is replaced stays for the services that use it.
         (Some(Object::File(before)), Some(Object::File(after))) if !after.replaced => {

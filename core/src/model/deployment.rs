@@ -143,7 +143,7 @@ impl fmt::Display for AppliedAction {
 /// One part of a deployment. It has no effect before the deployment starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StackChange {
-    /// Creates a network, unless an equal one exists.
+    /// Creates a network, or changes the `forward` of one that is equal otherwise.
     PutNetwork {
         /// Its identifier if it is new.
         id: NetworkId,

@@ -20,6 +20,7 @@ mod engine;
 mod engine_network;
 mod file;
 mod file_template;
+mod forward;
 mod id;
 mod image;
 mod invalid;
@@ -90,6 +91,7 @@ pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
+pub use forward::{Forward, InvalidForward};
 pub use id::{
     ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, OperationId, ServiceId, TaskId,
 };

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::cidr::Cidr;
+use super::forward::Forward;
 use super::id::NetworkId;
 use super::time::{Timestamp, Version};
 
@@ -18,7 +19,7 @@ pub struct Network {
     /// Its identifier.
     #[serde(rename = "ID")]
     pub id: NetworkId,
-    /// Index of the command that created it. A network never changes, except for `last`.
+    /// Index of the command that created it or changed its `forward`. Nothing else changes, except for `last`.
     pub version: Version,
     /// When it was created.
     pub created_at: Timestamp,
@@ -73,6 +74,9 @@ pub struct NetworkSpec {
     /// The MTU of its containers; `None` lets each host follow its default route.
     #[serde(rename = "MTU", skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
+    /// Whether the kernel forwards the connections between its containers, which are then not encrypted.
+    #[serde(skip_serializing_if = "Forward::is_proxy")]
+    pub forward: Forward,
 }
 
 impl NetworkSpec {
@@ -89,6 +93,15 @@ impl NetworkSpec {
     pub fn parse_mtu(text: &str) -> Result<u32, &'static str> {
         let mtu = text.parse().ok().filter(|mtu| Self::MTUS.contains(mtu));
         mtu.ok_or("an MTU is a number from 68 to 65535")
+    }
+
+    /// The same network with another way of forwarding, which is the only setting that can change.
+    #[must_use]
+    pub fn with_forward(&self, forward: Forward) -> Self {
+        Self {
+            forward,
+            ..self.clone()
+        }
     }
 
     /// Whether this network can be used where `wanted` is asked for. A network without an MTU can stand for one with

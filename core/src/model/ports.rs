@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 
 use super::cidr::Cidr;
+use super::forward::Forward;
 use super::route::PortRoute;
 use super::tls::PortTls;
 
@@ -108,6 +109,9 @@ pub struct PortOptions {
     /// Present if the balancer chooses the service by the host name or the path of each request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route: Option<PortRoute>,
+    /// Whether the kernel forwards the connections. This excludes all other options.
+    #[serde(skip_serializing_if = "Forward::is_proxy")]
+    pub forward: Forward,
 }
 
 impl PortOptions {

@@ -386,6 +386,7 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
                 port.published
             ));
         }
+        port.validate_forward()?;
         if let Some(address) = port.address.filter(|address| !address.is_loopback()) {
             return invalid(format!(
                 "port {} cannot be published at {address}: expected a loopback address such as 127.0.0.1, or none; \

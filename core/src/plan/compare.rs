@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::projection::Projection;
 use super::{Action, Object, Step};
-use crate::difference::{between, between_files, between_nodes};
+use crate::difference::{between, between_files, between_networks, between_nodes};
 use crate::model::{NodeId, Service, ServiceId, Task};
 use crate::orchestrator::slot;
 use crate::orchestrator::task_list::TaskList;
@@ -35,9 +35,14 @@ pub(super) fn objects(before: &State, after: &State) -> Vec<Step> {
     }
     for network in after.networks() {
         let name = &network.spec.name;
-        if before.network_named(name).is_none() {
-            steps.push(step(Action::Create, Object::Network(name.clone())));
-        }
+        let object = Object::Network(name.clone());
+        steps.push(match before.network_named(name) {
+            None => step(Action::Create, object),
+            Some(old) if old.spec != network.spec => {
+                update(object, between_networks(&old.spec, &network.spec))
+            }
+            Some(_) => continue,
+        });
     }
     for file in after.files().filter(|file| !file.replaced) {
         let (kind, name) = (file.kind, &file.spec.name);

@@ -82,6 +82,32 @@ fn updates_name_their_fields() {
 }
 
 #[test]
+fn another_way_of_forwarding_is_named_and_replaces_no_task() {
+    use crate::model::Forward;
+
+    let mut world = running(2, 2);
+    let spec = NetworkSpec {
+        name: "back".to_owned(),
+        ..NetworkSpec::default()
+    };
+    let changes = vec![Change::CreateNetwork(spec.with_forward(Forward::Kernel))];
+    let id = NetworkId::from_random(1);
+    world.ok(Command::CreateNetwork { id, spec });
+    let stack = "shop".to_owned();
+    let changes = [
+        Change::Deployment { stack, changes },
+        update(&world, |it| it.ports[0].options.forward = Forward::Kernel),
+    ];
+    let expected = ["update network back", "update service ng"];
+    check(&world, &changes, &expected);
+    let steps = plan(&world.state, &changes, world.now, 7).unwrap().steps;
+    let differences = steps.iter().flat_map(|step| &step.differences);
+    let found: Vec<String> = differences.map(ToString::to_string).collect();
+    assert_eq!(found[0], "forward: proxy -> kernel");
+    assert!(found[1..].concat().contains("80:80/tcp,forward=kernel"));
+}
+
+#[test]
 fn a_new_service_is_placed_as_far_as_it_fits() {
     let world = World::new(1);
     let mut big = spec("big", 3);

@@ -7,8 +7,13 @@ use crate::state::State;
 pub(super) fn between(before: &State, after: &State) -> Vec<String> {
     let mut lines = Vec::new();
     for network in after.networks() {
-        if before.network(&network.id).is_none() {
-            lines.push(format!("create network {}", network.spec.name));
+        let (name, forward) = (&network.spec.name, network.spec.forward);
+        match before.network(&network.id) {
+            None => lines.push(format!("create network {name}")),
+            Some(old) if old.spec != network.spec => {
+                lines.push(format!("update network {name} (forward={forward})"));
+            }
+            Some(_) => {}
         }
     }
     for file in after.files().filter(|file| !file.replaced) {

@@ -76,14 +76,21 @@ pub fn plan(state: &State, backup: &State, random: &mut Random) -> Result<Plan, 
     Ok(Plan { commands, changes })
 }
 
-/// Creates the missing networks. Newer ones stay, because a network can be removed only after its tasks have stopped.
+/// Creates the missing networks, and returns the others to their saved `forward`. Newer ones stay, because a network can
+/// be removed only after its tasks have stopped.
 fn networks(state: &State, backup: &State) -> Result<Vec<StackChange>, RestoreError> {
     let settings = |spec: &NetworkSpec| (spec.internal, spec.subnet, spec.mtu);
     let mut parts = Vec::new();
     for saved in backup.networks() {
         match state.network_named(&saved.spec.name) {
-            Some(own) if settings(&own.spec) == settings(&saved.spec) => {}
-            Some(own) => return Err(RestoreError::OtherNetwork(own.spec.name.clone())),
+            Some(own) if settings(&own.spec) != settings(&saved.spec) => {
+                return Err(RestoreError::OtherNetwork(own.spec.name.clone()));
+            }
+            Some(own) if own.spec.forward == saved.spec.forward => {}
+            Some(own) => parts.push(StackChange::PutNetwork {
+                id: own.id.clone(),
+                spec: own.spec.with_forward(saved.spec.forward),
+            }),
             None => parts.push(StackChange::PutNetwork {
                 id: saved.id.clone(),
                 spec: saved.spec.clone(),

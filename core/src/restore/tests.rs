@@ -197,6 +197,33 @@ fn a_restore_has_all_its_effects_or_none() {
 }
 
 #[test]
+fn a_network_returns_to_its_way_of_forwarding() {
+    use crate::model::Forward;
+
+    let mut world = world();
+    let id = NetworkId::from_random(1);
+    let network = |forward| Command::CreateNetwork {
+        id: id.clone(),
+        spec: NetworkSpec {
+            name: "back".to_owned(),
+            forward,
+            ..NetworkSpec::default()
+        },
+    };
+    world.ok(network(Forward::Proxy));
+    let backup = world.state.clone();
+    world.ok(Command::RemoveNetwork { id: id.clone() });
+    world.ok(network(Forward::Kernel));
+    check(
+        &mut world,
+        &backup,
+        &["update network back (forward=proxy)"],
+    );
+    let restored = world.state.network(&id).unwrap();
+    assert_eq!(restored.spec.forward, Forward::Proxy);
+}
+
+#[test]
 fn what_cannot_return_is_refused() {
     let mut world = world();
     let network = |number: u8, internal| Command::CreateNetwork {

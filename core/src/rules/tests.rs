@@ -288,6 +288,10 @@ fn tasks_are_outdated_by_what_they_can_notice() {
         |spec| spec.ports[0].options.accept_proxy = vec!["10.0.0.0/8".parse::<Cidr>().unwrap()],
         false,
     );
+    check(
+        |spec| spec.ports[0].options.forward = crate::model::Forward::Kernel,
+        false,
+    );
     // Every default is given, the port of the check included.
     check(
         |spec| {

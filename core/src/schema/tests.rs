@@ -163,6 +163,24 @@ fn the_mtu_of_a_network_waits_for_nodes_of_the_first_schema() {
 }
 
 #[test]
+fn the_kernel_path_waits_for_nodes_of_the_first_schema() {
+    use crate::model::{Forward, PortSpec};
+
+    let mut world = World::new(2);
+    runs_schema(&mut world, 2, 1);
+    let is_allowed = |forward| {
+        let network = NetworkSpec::default().with_forward(forward);
+        let mut service = spec("web", 1);
+        service.ports = vec![PortSpec::default()];
+        service.ports[0].options.forward = forward;
+        [Asked::Network(&network), Asked::Service(&service)]
+            .map(|asked| super::check(&world.state, FEATURES, asked).is_ok())
+    };
+    assert_eq!(is_allowed(Forward::Proxy), [true, true]);
+    assert_eq!(is_allowed(Forward::Kernel), [false, false]);
+}
+
+#[test]
 fn a_feature_waits_for_the_schema() {
     let later = [Feature {
         schema: Cluster::SCHEMA + 1,

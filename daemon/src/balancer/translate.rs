@@ -52,6 +52,7 @@ fn listener(
         accept_proxy,
         tls,
         route,
+        forward: _,
     } = &listener.options;
     let endpoints = listener.endpoints.iter().map(|endpoint| Endpoint {
         id: endpoint.task.to_string(),

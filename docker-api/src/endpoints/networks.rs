@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::response::IntoResponse;
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use swarmlet_core::model::{EngineNetwork, Network, NetworkSpec, Service, Timestamp};
+use swarmlet_core::model::{EngineNetwork, Forward, Network, NetworkSpec, Service, Timestamp};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -147,7 +147,7 @@ pub(crate) fn spec(json: &Value, warnings: &mut Vec<String>) -> Result<NetworkSp
         let read = match option.as_str() {
             "encrypted" => Ok(()),
             NetworkSpec::MTU_OPTION => NetworkSpec::parse_mtu(&value).map(|read| mtu = Some(read)),
-            _ => Err("networks are always encrypted, and have no other option than the MTU"),
+            _ => Err("the network is encrypted anyway, and has no other option than the MTU"),
         };
         if let Err(reason) = read {
             warn(warnings, &format!("the option {option}"), reason);
@@ -177,6 +177,7 @@ pub(crate) fn spec(json: &Value, warnings: &mut Vec<String>) -> Result<NetworkSp
         internal: json["Internal"] == true,
         subnet,
         mtu,
+        forward: Forward::Proxy,
     })
 }
 

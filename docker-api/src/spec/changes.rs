@@ -117,7 +117,7 @@ fn container(stored: &mut ContainerSpec, old: &ContainerSpec, new: &ContainerSpe
     }
 }
 
-/// A port keeps TLS, the PROXY protocol and its loopback address, even if one of its numbers changes.
+/// A port keeps TLS, the PROXY protocol, the kernel path and its loopback address, even if one of its numbers changes.
 fn ports(stored: &[PortSpec], new: &[PortSpec]) -> Vec<PortSpec> {
     let rules: [fn(&PortSpec, &PortSpec) -> bool; 3] = [
         |one, other| {

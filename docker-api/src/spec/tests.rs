@@ -216,6 +216,23 @@ fn defaults_appear_only_on_request_and_change_nothing() {
 }
 
 #[test]
+fn a_port_keeps_the_kernel_path() {
+    use swarmlet_core::model::Forward;
+
+    let mut spec = native(&create(&every_field()));
+    spec.ports[0].options.forward = Forward::Kernel;
+    let mut json = read(&spec);
+    json["TaskTemplate"]["ContainerSpec"]["User"] = json!("3");
+    assert_eq!(update(&spec, &json).ports, spec.ports);
+    json["EndpointSpec"]["Ports"][0]["PublishedPort"] = json!(81);
+    let port = update(&spec, &json).ports.remove(0);
+    assert_eq!(
+        (port.published, port.options.forward),
+        (81, Forward::Kernel)
+    );
+}
+
+#[test]
 fn an_old_client_keeps_what_it_does_not_know() {
     let (spec, mut json) = (create(&every_field()), every_field());
     json["TaskTemplate"]["ContainerSpec"]

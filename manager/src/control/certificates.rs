@@ -261,6 +261,7 @@ mod tests {
             ports: vec![PortSpec {
                 published,
                 options: swarmlet_core::model::PortOptions {
+                    forward: Default::default(),
                     accept_proxy: vec![proxies.parse().unwrap()],
                     tls: Some(PortTls::default()),
                     route: None,

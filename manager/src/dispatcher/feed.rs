@@ -13,6 +13,7 @@ use swarmlet_core::model::Version;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
+use super::kernel_key;
 use crate::raft::Raft;
 
 /// Pause between two derivations. Deriving a table takes a pass over all tasks, and a service with a hundred tasks
@@ -105,7 +106,10 @@ impl Deriving {
     /// Replaces the parts that differ. Returns whether any part does.
     pub(super) fn update(&mut self, common: &mut Common, state: &State) -> bool {
         let mut changed = false;
-        let table = endpoints::derive(state);
+        let table = Table {
+            kernel_key: kernel_key::of(state),
+            ..endpoints::derive(state)
+        };
         if !matches!(&self.table, Some(last) if is_same(last, &table)) {
             common.table = Arc::new((&table).into());
             self.table = Some(table);
@@ -132,8 +136,9 @@ fn is_same(one: &Table, other: &Table) -> bool {
         networks,
         https,
         splits,
+        kernel_key,
     } = one;
-    (listeners, relays) == (&other.listeners, &other.relays)
+    (listeners, relays, kernel_key) == (&other.listeners, &other.relays, &other.kernel_key)
         && (networks, https, splits) == (&other.networks, &other.https, &other.splits)
 }
 

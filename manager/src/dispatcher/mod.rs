@@ -8,6 +8,7 @@
 mod assignments;
 pub(crate) mod collector;
 pub(crate) mod feed;
+mod kernel_key;
 mod leader_probe;
 mod session;
 mod told;

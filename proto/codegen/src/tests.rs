@@ -18,7 +18,7 @@ const CONVERSIONS: &str = "../src/convert/settings.rs";
 
 /// Messages with a secret in them. Their `Debug` is written by hand, so that no log line, no
 /// error and no failed assertion ever shows it.
-const SECRET: [&str; 16] = [
+const SECRET: [&str; 17] = [
     "AwsProof",
     "BulkFrame",
     "ExecInput",
@@ -28,6 +28,7 @@ const SECRET: [&str; 16] = [
     "JoinRequest",
     "JoinSecret",
     "JoinTokenResponse",
+    "KernelKey",
     "LocalJoinRequest",
     "RegistryAuth",
     "RestoreVolumeRequest",

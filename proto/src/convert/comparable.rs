@@ -65,6 +65,11 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 5, 9, 360]),
     (2, &[4, 8, 9, 360]),
     (2, &[5, 8, 360]),
+    // `forward` of the ports of services and tasks, and of networks.spec
+    (2, &[4, 5, 9, 350]),
+    (2, &[4, 8, 9, 350]),
+    (2, &[5, 8, 350]),
+    (2, &[400, 4, 350]),
     // operations
     (2, &[140]),
     // networks.spec.mtu

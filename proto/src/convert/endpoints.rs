@@ -1,13 +1,14 @@
 //! Converts the routing table.
 
 use swarmlet_core::endpoints::{
-    Endpoint, EndpointState, Https, ListenAddress, Listener, Redirect, ServerCertificate, Table,
+    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Redirect,
+    ServerCertificate, Table,
 };
 use swarmlet_core::model::{NodeId, Protocol, ServiceId, TaskId};
 
 use super::Malformed;
 use super::field::{
-    Field, address, enumeration, id, list, messages, mirrored, nested, port, record,
+    Field, address, array, enumeration, id, list, messages, mirrored, nested, port, record,
 };
 use super::ports::{WithOptions, proxy_protocol_from, proxy_protocol_to};
 use crate::v1;
@@ -30,7 +31,18 @@ impl From<&Table> for v1::EndpointTable {
             networks: messages(&table.networks),
             splits: messages(&table.splits),
             https: Some((&table.https).into()),
+            kernel_key: table.kernel_key.map(|key| v1::KernelKey {
+                data: key.0.to_vec(),
+            }),
         }
+    }
+}
+
+impl TryFrom<v1::KernelKey> for KernelKey {
+    type Error = Malformed;
+
+    fn try_from(message: v1::KernelKey) -> Result<Self, Malformed> {
+        array("data", &message.data).map(Self)
     }
 }
 

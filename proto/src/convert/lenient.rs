@@ -12,8 +12,8 @@ use swarmlet_core::endpoints::{
     Endpoint, EndpointState, Https, Listener, NetworkTable, NetworkTaskState, Table,
 };
 use swarmlet_core::model::{
-    Availability, ContainerStatus, Delivered, FileId, LbPolicy, NodeDescription, NodeId, NodeSpec,
-    Role, Task, TaskId, TaskStatus, Version,
+    Availability, ContainerStatus, Delivered, FileId, Forward, LbPolicy, NodeDescription, NodeId,
+    NodeSpec, Role, Task, TaskId, TaskStatus, Version,
 };
 
 use super::field::{FromWire, Result, address, enumeration, id, required, within};
@@ -84,6 +84,9 @@ impl LenientReader {
                     .redirect
                     .and_then(|it| self.keep(required("redirect", Some(it)))),
             },
+            kernel_key: message
+                .kernel_key
+                .and_then(|it| self.keep(required("kernel_key", Some(it)))),
             version: Version(message.version),
             listeners: listeners.filter_map(|it| self.listener(it)).collect(),
             relays: self.list("relays", message.relays),
@@ -99,6 +102,7 @@ impl LenientReader {
     fn listener(&self, mut message: v1::Listener) -> Option<Listener> {
         let default = v1::LbPolicy::from(LbPolicy::default());
         self.known::<v1::LbPolicy, LbPolicy>("policy", &mut message.policy, default);
+        self.known_forward(&mut message.forward);
         let endpoints = std::mem::take(&mut message.endpoints);
         let mut listener: Listener = self.keep(required("listener", Some(message)))?;
         listener.endpoints = endpoints
@@ -112,6 +116,7 @@ impl LenientReader {
     /// connections.
     fn network(&self, mut message: v1::NetworkTable) -> Option<NetworkTable> {
         let default = v1::LbPolicy::from(LbPolicy::default());
+        self.known_forward(&mut message.forward);
         for service in &mut message.services {
             self.known::<v1::LbPolicy, LbPolicy>("policy", &mut service.policy, default);
             for task in &mut service.tasks {
@@ -120,6 +125,13 @@ impl LenientReader {
             }
         }
         self.keep(required("network", Some(message)))
+    }
+
+    /// The proxy and the relay carry the connections of a way of forwarding that is unknown.
+    fn known_forward(&self, forward: &mut Option<i32>) {
+        if let Some(value) = forward {
+            self.known::<v1::Forward, Forward>("forward", value, v1::Forward::Proxy);
+        }
     }
 
     fn endpoint(&self, mut message: v1::Endpoint) -> Option<Endpoint> {

@@ -23,7 +23,8 @@ record!(NetworkSpec {
     labels,
     internal,
     subnet,
-    mtu
+    mtu,
+    forward
 });
 record!(Attachment { network, aliases });
 record!(ServiceAddress {
@@ -44,6 +45,7 @@ record!(NetworkTable {
     id,
     name,
     internal,
+    forward,
     subnet,
     services
 });

@@ -1,7 +1,7 @@
 //! Converts published ports.
 
 use swarmlet_core::model::{
-    PortMode, PortOptions, PortRoute, PortSpec, PortTls, Protocol, ProxyProtocol,
+    Forward, PortMode, PortOptions, PortRoute, PortSpec, PortTls, Protocol, ProxyProtocol,
 };
 
 use super::Malformed;
@@ -11,6 +11,7 @@ use crate::v1;
 mirrored!(Protocol { Tcp, Udp });
 mirrored!(PortMode { Ingress, Host });
 mirrored!(ProxyProtocol { V1, V2 });
+mirrored!(Forward { Proxy, Kernel });
 record!(PortTls {
     names,
     raw,
@@ -24,6 +25,18 @@ record!(PortRoute {
     trust_proxy
 });
 nested!(PortTls, PortRoute);
+
+/// The default is absent, so that a specification without the kernel path has the bytes that version 0.1 gives it.
+impl Field<Option<i32>> for Forward {
+    fn encode(&self) -> Option<i32> {
+        self.chosen().map(|it| v1::Forward::from(it).into())
+    }
+
+    fn decode(field: &str, value: Option<i32>) -> Result<Self, Malformed> {
+        let read = |value| enumeration::<v1::Forward, _>(field, value);
+        value.map_or(Ok(Self::Proxy), read)
+    }
+}
 
 /// Encodes the version of the PROXY protocol; absent if it is not used.
 pub(super) fn proxy_protocol_to(version: Option<ProxyProtocol>) -> Option<i32> {
@@ -46,11 +59,12 @@ pub(super) trait WithOptions: Sized {
 macro_rules! with_options {
     ($($message:ty),+) => {
         $(impl WithOptions for $message {
-            fn with_options(PortOptions { accept_proxy, tls, route }: &PortOptions) -> Self {
+            fn with_options(PortOptions { accept_proxy, tls, route, forward }: &PortOptions) -> Self {
                 Self {
                     accept_proxy: accept_proxy.encode(),
                     tls: tls.encode(),
                     route: route.encode(),
+                    forward: forward.encode(),
                     ..Self::default()
                 }
             }
@@ -60,6 +74,7 @@ macro_rules! with_options {
                     accept_proxy: Field::decode("accept_proxy", self.accept_proxy.clone())?,
                     tls: Field::decode("tls", self.tls.clone())?,
                     route: Field::decode("route", self.route.clone())?,
+                    forward: Field::decode("forward", self.forward)?,
                 })
             }
         })+

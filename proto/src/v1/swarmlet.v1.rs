@@ -3479,6 +3479,9 @@ pub struct PortSpec {
     /// Present if the balancer chooses the service by the host name or the path of each request.
     #[prost(message, optional, tag = "360")]
     pub route: ::core::option::Option<PortRoute>,
+    /// Absent: the proxy.
+    #[prost(enumeration = "Forward", optional, tag = "350")]
+    pub forward: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PortRoute {
@@ -4114,6 +4117,9 @@ pub struct NetworkSpec {
     /// Absent: each host follows its default route.
     #[prost(uint32, optional, tag = "5")]
     pub mtu: ::core::option::Option<u32>,
+    /// Absent: the proxy.
+    #[prost(enumeration = "Forward", optional, tag = "350")]
+    pub forward: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Attachment {
@@ -4293,6 +4299,17 @@ pub struct EndpointTable {
     pub https: ::core::option::Option<Https>,
     #[prost(message, repeated, tag = "380")]
     pub splits: ::prost::alloc::vec::Vec<Split>,
+    /// Absent from managers of version 0.1.
+    #[prost(message, optional, tag = "350")]
+    pub kernel_key: ::core::option::Option<KernelKey>,
+}
+/// Signs the connections of the kernel path. A separate message, so that debug output can omit it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct KernelKey {
+    /// 16 bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
 }
 /// Where a node accepts connections between containers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4315,6 +4332,9 @@ pub struct NetworkTable {
     pub subnet: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "5")]
     pub services: ::prost::alloc::vec::Vec<NetworkService>,
+    /// Absent: the proxy.
+    #[prost(enumeration = "Forward", optional, tag = "350")]
+    pub forward: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkService {
@@ -4417,6 +4437,9 @@ pub struct Listener {
     pub tls: ::core::option::Option<PortTls>,
     #[prost(message, optional, tag = "360")]
     pub route: ::core::option::Option<PortRoute>,
+    /// Absent: the proxy.
+    #[prost(enumeration = "Forward", optional, tag = "350")]
+    pub forward: ::core::option::Option<i32>,
     /// Whether clients wait while no endpoint accepts them.
     #[prost(bool, tag = "14")]
     pub expects_endpoint: bool,
@@ -4809,6 +4832,35 @@ impl PortMode {
             "PORT_MODE_UNSPECIFIED" => Some(Self::Unspecified),
             "PORT_MODE_INGRESS" => Some(Self::Ingress),
             "PORT_MODE_HOST" => Some(Self::Host),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Forward {
+    Unspecified = 0,
+    Proxy = 1,
+    Kernel = 2,
+}
+impl Forward {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FORWARD_UNSPECIFIED",
+            Self::Proxy => "FORWARD_PROXY",
+            Self::Kernel => "FORWARD_KERNEL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FORWARD_UNSPECIFIED" => Some(Self::Unspecified),
+            "FORWARD_PROXY" => Some(Self::Proxy),
+            "FORWARD_KERNEL" => Some(Self::Kernel),
             _ => None,
         }
     }

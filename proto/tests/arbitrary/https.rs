@@ -30,8 +30,14 @@ pub(super) fn options() -> BoxedStrategy<PortOptions> {
             trust_proxy,
         },
     );
-    (networks(), tls(), option::of(route))
-        .prop_map(|(accept_proxy, tls, route)| PortOptions {
+    (
+        networks(),
+        tls(),
+        option::of(route),
+        super::network::forward(),
+    )
+        .prop_map(|(accept_proxy, tls, route, forward)| PortOptions {
+            forward,
             accept_proxy,
             tls,
             route,

@@ -26,7 +26,9 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::{Strategy, *};
 use swarmlet_core::diagnosis::{DescriptorUse, DiskSpace, Failing, Observation, Peer, ProbedPort};
-use swarmlet_core::endpoints::{Endpoint, EndpointState, ListenAddress, Listener, Table};
+use swarmlet_core::endpoints::{
+    Endpoint, EndpointState, KernelKey, ListenAddress, Listener, Table,
+};
 use swarmlet_core::model::{Impairment, Strategy as Order, *};
 use swarmlet_core::state::State;
 
@@ -482,9 +484,11 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         network_tables(),
         https::table(),
         release::splits(),
+        option::of(any::<[u8; 16]>().prop_map(KernelKey)),
     )
         .prop_map(
-            |(version, listeners, relays, networks, https, splits)| Table {
+            |(version, listeners, relays, networks, https, splits, kernel_key)| Table {
+                kernel_key,
                 splits,
                 https,
                 version,

@@ -6,7 +6,13 @@ use swarmlet_core::endpoints::{
     NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay, TaskIdentity,
 };
 
+use swarmlet_core::model::Forward;
+
 use super::*;
+
+pub(super) fn forward() -> impl Strategy<Value = Forward> {
+    one_of(&[Forward::Proxy, Forward::Kernel])
+}
 
 pub(super) fn network_id() -> impl Strategy<Value = NetworkId> {
     any::<u128>().prop_map(NetworkId::from_random)
@@ -22,14 +28,18 @@ pub(super) fn network() -> impl Strategy<Value = Network> {
         labels(),
         any::<(bool, Option<u32>)>(),
         option::of(subnet()),
+        forward(),
     )
-        .prop_map(|(name, labels, (internal, mtu), subnet)| NetworkSpec {
-            name,
-            labels,
-            internal,
-            subnet,
-            mtu,
-        });
+        .prop_map(
+            |(name, labels, (internal, mtu), subnet, forward)| NetworkSpec {
+                forward,
+                name,
+                labels,
+                internal,
+                subnet,
+                mtu,
+            },
+        );
     let times = (version(), timestamp());
     (network_id(), times, spec, subnet(), any::<Ipv4Addr>()).prop_map(
         |(id, (version, created_at), spec, subnet, last)| Network {
@@ -146,13 +156,17 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         any::<bool>(),
         subnet(),
         vec(service, 0..3),
+        forward(),
     )
-        .prop_map(|(id, name, internal, subnet, services)| NetworkTable {
-            id,
-            name,
-            internal,
-            subnet,
-            services,
-        });
+        .prop_map(
+            |(id, name, internal, subnet, services, forward)| NetworkTable {
+                forward,
+                id,
+                name,
+                internal,
+                subnet,
+                services,
+            },
+        );
     vec(table, 0..3)
 }

@@ -112,6 +112,9 @@ fn every_flag_finds_its_place() {
             "i",
         ],
     );
+    let (proxy, kernel) = (["-p=80:80", "i"], ["-p=80:80,forward=kernel", "i"]);
+    check(&proxy, &["--publish-add=80:80,forward=kernel"], &kernel);
+    check(&kernel, &["--publish-add=80:80,forward=proxy"], &proxy);
     check(
         &["--lb-policy=source-hash", "i"],
         &["--lb-policy=least-conn", "--lb-prefer-local=false"],

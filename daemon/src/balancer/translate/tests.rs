@@ -36,14 +36,14 @@ fn tables_are_translated() {
         expects_endpoint: false,
         options: PortOptions {
             accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
-            tls: None,
-            route: None,
+            ..PortOptions::default()
         },
         endpoints: vec![endpoint(1, false), endpoint(2, true)],
     };
     let routed = RoutedTable {
         https: swarmlet_core::endpoints::Https::default(),
         splits: Vec::new(),
+        kernel_key: None,
         version: 7,
         is_confirmed: false,
         listeners: vec![

@@ -53,6 +53,16 @@ impl Sessions {
 }
 
 #[test]
+fn the_table_has_the_key_of_the_kernel_path_and_does_not_show_it() {
+    let sessions = Sessions::new();
+    let table = &sessions.common.table;
+    let key = crate::dispatcher::kernel_key::of(&sessions.state).unwrap();
+    assert_eq!(table.kernel_key.as_ref().unwrap().data, key.0);
+    assert!(format!("{table:?}").contains("KernelKey(…)"));
+    assert_eq!(format!("{key:?}"), "KernelKey(…)");
+}
+
+#[test]
 fn of_all_sessions_only_that_of_the_tasks_node_looks_at_a_change() {
     let mut sessions = Sessions::new();
     let messages = sessions.messages(stop(7));

@@ -1,0 +1,101 @@
+//! Compares the networks of the files with those of the cluster.
+
+use anyhow::{Result, bail};
+use swarmlet_core::model::NetworkSpec;
+
+use crate::commands::network::unencrypted;
+
+/// What a deployment does to networks.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Compared {
+    /// The networks that are new, or get another `forward`.
+    pub(super) put: Vec<NetworkSpec>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// # Errors
+/// A network exists with a setting that cannot change.
+pub(super) fn compare(wanted: &[NetworkSpec], existing: &[&NetworkSpec]) -> Result<Compared> {
+    let mut compared = Compared::default();
+    for spec in wanted {
+        let name = &spec.name;
+        let old = existing.iter().copied().find(|one| one.name == *name);
+        let new = old.unwrap_or(spec).with_forward(spec.forward);
+        if !new.satisfies(spec) {
+            bail!(
+                "network {name} exists with other settings: remove it with swarmlet network rm, or rename it in the file"
+            );
+        }
+        if new != *spec {
+            compared.warnings.push(format!(
+                "network {name} exists without the MTU of the file: rename it in the file to apply the MTU"
+            ));
+        }
+        if old == Some(&new) {
+            continue;
+        }
+        compared.warnings.extend(unencrypted(&new));
+        if old.is_some() && new.forward.is_proxy() {
+            compared.warnings.push(format!(
+                "network {name} encrypts only new connections: restart its services to end those of the kernel path"
+            ));
+        }
+        compared.put.push(new);
+    }
+    Ok(compared)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::Forward::{self, Kernel, Proxy};
+
+    use super::*;
+
+    fn back(forward: Forward, mtu: Option<u32>) -> NetworkSpec {
+        NetworkSpec {
+            name: "back".to_owned(),
+            forward,
+            mtu,
+            ..NetworkSpec::default()
+        }
+    }
+
+    #[track_caller]
+    fn check(old: Option<NetworkSpec>, new: NetworkSpec, put: &[NetworkSpec], warnings: &[&str]) {
+        let found = compare(&[new], &old.iter().collect::<Vec<_>>()).unwrap();
+        assert_eq!(found.put, put);
+        assert_eq!(found.warnings.len(), warnings.len(), "{found:?}");
+        for (found, expected) in found.warnings.iter().zip(warnings) {
+            assert!(found.contains(expected), "{found}");
+        }
+    }
+
+    #[test]
+    fn the_kernel_path_is_switched_in_place_and_with_a_warning() {
+        let (proxy, kernel) = (|| back(Proxy, None), || back(Kernel, None));
+        check(None, proxy(), &[proxy()], &[]);
+        check(None, kernel(), &[kernel()], &["not encrypted"]);
+        check(Some(proxy()), proxy(), &[], &[]);
+        check(Some(kernel()), kernel(), &[], &[]);
+        check(Some(proxy()), kernel(), &[kernel()], &["not encrypted"]);
+        check(Some(kernel()), proxy(), &[proxy()], &["only new"]);
+    }
+
+    #[test]
+    fn a_network_without_an_mtu_stays_without_one() {
+        let old = || Some(back(Proxy, None));
+        check(old(), back(Proxy, Some(1400)), &[], &["without the MTU"]);
+        check(
+            old(),
+            back(Kernel, Some(1400)),
+            &[back(Kernel, None)],
+            &["without the MTU", "not encrypted"],
+        );
+    }
+
+    #[test]
+    fn no_other_setting_changes() {
+        let error = compare(&[back(Kernel, None)], &[&back(Proxy, Some(1400))]).unwrap_err();
+        assert!(error.to_string().contains("exists with other settings"));
+    }
+}
