@@ -83,7 +83,8 @@ resource "aws_security_group" "hosts" {
   vpc_id = data.aws_vpc.default.id
 
   dynamic "ingress" {
-    for_each = [[2374, 2374], [2377, 2378], [20000, 29999]]
+    # 2373 is optional: without it, the kernel path falls back to the other ports.
+    for_each = [[2373, 2374], [2377, 2378], [20000, 29999]]
     content {
       protocol  = "tcp"
       from_port = ingress.value[0]

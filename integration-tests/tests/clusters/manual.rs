@@ -41,6 +41,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/docker.md", RunsAfter(NO_SERVICES)),
     ("docs/routes.md", RunsAfter(NO_SERVICES)),
+    ("docs/kernel-path.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),
     // These three use the service `web` of the page before.
     ("docs/standalone.md", RunsAfter(AS_IT_IS)),
