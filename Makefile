@@ -22,7 +22,7 @@ stages = +@times=; for stage in $(1); do \
 	test test-long test-fast test-loopback test-smoke test-hosts test-prepare test-prerequisites test-build test-runner \
 	test-units test-scenarios test-raft test-daemons test-crates test-promises test-other-hosts test-kernel test-docker \
 	test-programs test-s3 cargo-deny \
-	faults-doc generate record-interfaces static deny \
+	faults-doc generate kernel-program record-interfaces static deny \
 	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-binaries
 
 help: ## Lists the targets.
@@ -83,6 +83,9 @@ mutants: ## Makes small changes to the code and lists those that no test notices
 	$(CARGO) mutants --output $(TARGET_DIR) \
 		$(if $(FILE),--workspace --file $(FILE),--package swarmlet-$(PACKAGE) --sharding round-robin --shard $(SHARD)) \
 		-- $(if $(filter lb lb/%,$(PACKAGE) $(FILE)),--lib)
+
+kernel-program: ## Compiles the BPF object of the kernel path after a change of its C source; needs clang-14 and libbpf-dev.
+	kernel-path/program/build
 
 generate: ## Generates the code of the messages and docs/commands.md again, after a change of a .proto file, a setting or a flag.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen

@@ -12,7 +12,7 @@
 //! * [`Steering`]: attaches the program and fills its maps.
 //! * [`connection_attempts`]: the packets that open connections, to refuse some of them.
 //! * [`receive`]: datagrams with their destinations.
-//! * `syscall`: all `unsafe` code of the workspace.
+//! * `syscall`: all `unsafe` code of this crate.
 
 mod address;
 mod attempts;

@@ -1,5 +1,5 @@
 //! The system call bpf(2), and options of sockets, for which rustix has no functions. All `unsafe`
-//! of the workspace is here.
+//! of this crate is here.
 
 use std::ffi::{CString, c_int, c_void};
 use std::io;

@@ -14,4 +14,24 @@ pub enum KernelPathError {
         #[source]
         source: io::Error,
     },
+    /// The kernel refused the program or its maps.
+    #[error(
+        "Linux {release} refuses the program of the kernel path, which needs root and Linux 6.1 or later"
+    )]
+    Load {
+        /// The kernel's release.
+        release: String,
+        /// What the loader or the verifier has said.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+}
+
+impl KernelPathError {
+    pub(crate) fn system(action: &str) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::System {
+            action: action.to_owned(),
+            source,
+        }
+    }
 }

@@ -45,10 +45,27 @@
 //! | the uplink has a smaller MTU than the veth | the MSS is clamped, and ICMP errors are translated |
 //! | the daemon is down | the last plan stays, with retries and ejection |
 
+mod attachment;
+mod census;
 mod error;
+mod host;
+mod label;
+mod layout;
+mod links;
+mod liveness;
+mod map;
+mod netlink;
 mod path;
+mod peers;
+mod pins;
 mod plan;
+mod probe;
+mod program;
 mod report;
+mod store;
+mod sweep;
+mod system;
+mod tables;
 
 pub use error::KernelPathError;
 pub use path::KernelPath;

@@ -1,37 +1,139 @@
 //! The attached program.
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use std::{fmt, fs, io};
 
-use crate::{KernelPathError, Plan, Report};
+use crate::census::{Census, Snapshot};
+use crate::host::{Host, Needs};
+use crate::label::{front_number, target_number};
+use crate::layout::Counter;
+use crate::netlink::Netlink;
+use crate::peers::Peers;
+use crate::pins::{self, Pins};
+use crate::program::{self, Program};
+use crate::store::Store;
+use crate::sweep::{self, World};
+use crate::tables::Tables;
+use crate::{
+    FrontReport, KernelPathError, PeerReport, Plan, Report, TargetReport, Totals, attachment, links,
+};
+
+/// A filter that another program has removed is back after this time.
+const SURVEY_EVERY: Duration = Duration::from_secs(1);
+/// A container is planned shortly before the engine creates its veth, so surveys are frequent for a while.
+const SURVEY_SOON: Duration = Duration::from_millis(100);
+const VETH_EXPECTED_FOR: Duration = Duration::from_secs(10);
+/// A lost device or peer starts a sweep at once.
+const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// Pauses grow with the time that the work takes, so that it needs at most 5 % of a processor.
+const PAUSE_FACTOR: u32 = 20;
+/// Probes for many peers are sent together.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// The kernel path of the calling thread's network namespace. All calls block.
 ///
 /// Dropping it leaves program, plan and connections in force.
-#[derive(Debug)]
-pub struct KernelPath {}
+pub struct KernelPath {
+    netlink: Netlink,
+    program: Program,
+    store: Store,
+    peers: Peers,
+    /// `None` while the plan of an earlier process is in force.
+    plan: Option<Plan>,
+    needs: Needs,
+    needs_changed_at: Instant,
+    host: Host,
+    answering: BTreeSet<Ipv4Addr>,
+    lost: BTreeSet<Ipv4Addr>,
+    tables: Tables,
+    /// Whether `tables` follows from the other fields, and the maps contain it.
+    is_written: bool,
+    last_census: Option<Census>,
+    next_survey: Instant,
+    next_sweep: Instant,
+}
 
 impl KernelPath {
     /// Whether an earlier process has left the program in this network namespace.
     #[must_use]
-    pub fn is_installed(_file_system: &Path) -> bool {
-        false
+    pub fn is_installed(file_system: &Path) -> bool {
+        locate(file_system).is_ok_and(|(_, pins)| pins.exist())
     }
 
     /// Loads the program, with the maps of an earlier process if there are some. The earlier plan stays until `apply`.
     ///
     /// # Errors
     /// The kernel is too old, or does not permit it.
-    pub fn start(_file_system: &Path) -> Result<Self, KernelPathError> {
-        Ok(Self {})
+    pub fn start(file_system: &Path) -> Result<Self, KernelPathError> {
+        let peers =
+            Peers::new().map_err(KernelPathError::system("open a raw socket for probes"))?;
+        let (mut netlink, pins) = locate(file_system)?;
+        pins::mount_file_system(file_system)
+            .map_err(KernelPathError::system("mount the BPF file system"))?;
+        let is_first = !pins.own().exists();
+        fs::create_dir_all(pins.own())
+            .map_err(KernelPathError::system("create the directory for the maps"))?;
+        let (program, mut object) = Program::load(&pins.own()).inspect_err(|_| {
+            if is_first && let Err(error) = pins.remove_own() {
+                tracing::warn!(%error, "cannot remove the unused maps of the kernel path");
+            }
+        })?;
+        let store = Store::new(&mut object).map_err(KernelPathError::system("read the maps"))?;
+        program
+            .take_over(&mut netlink)
+            .map_err(KernelPathError::system("replace the attached program"))?;
+        pins.remove_others().map_err(KernelPathError::system(
+            "remove the maps of another version",
+        ))?;
+        let now = Instant::now();
+        Ok(Self {
+            netlink,
+            program,
+            store,
+            peers,
+            plan: None,
+            needs: Needs::default(),
+            needs_changed_at: now,
+            host: Host::default(),
+            answering: BTreeSet::new(),
+            lost: BTreeSet::new(),
+            tables: Tables::default(),
+            is_written: false,
+            last_census: None,
+            next_survey: now,
+            next_sweep: now,
+        })
     }
 
-    /// Uses this plan for all new connections. Only differences are written.
+    /// Uses this plan for all new connections. Only differences are written. Call `maintain` next.
     ///
     /// # Errors
     /// The kernel refused a call. No front then uses its old turns: it has the new ones, or is not carried.
-    pub fn apply(&mut self, _plan: &Plan) -> Result<(), KernelPathError> {
-        Ok(())
+    pub fn apply(&mut self, plan: &Plan) -> Result<(), KernelPathError> {
+        let now = Instant::now();
+        if self.plan.as_ref() != Some(plan) {
+            let needs = Needs::of(plan);
+            if self
+                .plan
+                .as_ref()
+                .is_some_and(|old| old.peers != plan.peers)
+            {
+                self.next_sweep = now;
+            }
+            if needs != self.needs {
+                (self.needs, self.needs_changed_at) = (needs, now);
+            }
+            self.plan = Some(plan.clone());
+            self.is_written = false;
+        }
+        // A container may have a new veth and its old address.
+        if !self.is_written || self.host.lacks_veths(&self.needs) {
+            self.next_survey = now;
+        }
+        self.follow_plan().map(drop)
     }
 
     /// Probes peers, finds veths, restores attachments, and removes expired flows, as far as each is due. Returns the
@@ -40,22 +142,229 @@ impl KernelPath {
     /// # Errors
     /// The kernel refused a call.
     pub fn maintain(&mut self) -> Result<Duration, KernelPathError> {
-        Ok(Duration::from_secs(1))
+        let followed = self.follow_plan();
+        let began = Instant::now();
+        if began >= self.next_sweep {
+            let swept = self.sweep();
+            self.next_sweep = began + SWEEP_EVERY.max(began.elapsed() * PAUSE_FACTOR);
+            swept.map_err(KernelPathError::system("remove expired connections"))?;
+        }
+        let next = followed?.map_or(self.next_sweep, |next| next.min(self.next_sweep));
+        Ok(next
+            .saturating_duration_since(Instant::now())
+            .clamp(MIN_PAUSE, SURVEY_EVERY))
     }
 
     /// Counts the connections. One that has carried no data for `idle_after` is not busy.
     ///
     /// # Errors
     /// The kernel refused a call.
-    pub fn report(&mut self, _idle_after: Duration) -> Result<Report, KernelPathError> {
-        Ok(Report::default())
+    pub fn report(&mut self, idle_after: Duration) -> Result<Report, KernelPathError> {
+        let failed = || KernelPathError::system("count the connections");
+        let mut census = Census::take(&self.store, idle_after).map_err(failed())?;
+        if let Some(earlier) = &self.last_census {
+            census.keep_above(earlier);
+        }
+        let mut report = Report {
+            totals: self.totals(census.active).map_err(failed())?,
+            ..Report::default()
+        };
+        let mut unnamed = census.targets.clone();
+        if let Some(plan) = &self.plan {
+            for (front, carriage) in plan.fronts.iter().zip(&self.tables.carriages) {
+                let front_number = front_number(&front.address);
+                let targets = front.targets.iter().map(|target| TargetReport {
+                    id: target.id.clone(),
+                    ..unnamed
+                        .remove(&target_number(front_number, target))
+                        .unwrap_or_default()
+                });
+                let targets = targets.collect();
+                report.fronts.push(FrontReport {
+                    address: front.address.clone(),
+                    carriage: carriage.clone(),
+                    targets,
+                });
+            }
+            let answers = |address| plan.key.and_then(|_| self.peers.answers(address));
+            let peers = plan.peers.iter().map(|peer| PeerReport {
+                address: peer.address,
+                answers: answers(peer.address),
+            });
+            report.peers = peers.collect();
+        }
+        for (number, target) in unnamed.into_iter().filter(|(_, target)| target.active > 0) {
+            if let Some((front, id)) = self
+                .store
+                .labels
+                .written()
+                .get(&number)
+                .and_then(|label| label.names())
+            {
+                report.removed.push((front, TargetReport { id, ..target }));
+            }
+        }
+        self.last_census = Some(census);
+        Ok(report)
     }
 
     /// Removes the program and its maps from this network namespace, which ends its connections. Needs no `start`.
     ///
     /// # Errors
     /// Something could not be removed.
-    pub fn remove(_file_system: &Path) -> Result<(), KernelPathError> {
+    pub fn remove(file_system: &Path) -> Result<(), KernelPathError> {
+        let (mut netlink, pins) = match locate(file_system) {
+            // Before Linux 5.14, a namespace has no cookie, and so no program.
+            Err(KernelPathError::System { source, .. })
+                if source.raw_os_error() == Some(libc::ENOPROTOOPT) =>
+            {
+                return Ok(());
+            }
+            located => located?,
+        };
+        program::detach_everywhere(&mut netlink)
+            .map_err(KernelPathError::system("detach the program"))?;
+        pins.remove_all()
+            .map_err(KernelPathError::system("remove the maps"))
+    }
+
+    /// Brings the maps in line with the plan, the devices and the peers. Returns when that is due again.
+    fn follow_plan(&mut self) -> Result<Option<Instant>, KernelPathError> {
+        if self.plan.is_none() {
+            return Ok(None);
+        }
+        // The maps are written even after a failure, because old turns must not stay.
+        let surveyed = if Instant::now() >= self.next_survey {
+            self.survey()
+        } else {
+            Ok(())
+        };
+        let Some(plan) = &self.plan else {
+            return Ok(None);
+        };
+        let probed = self.peers.probe(plan, &self.host, &mut self.store);
+        let answering = self.peers.answering();
+        let lost: BTreeSet<_> = self.peers.lost(plan).into_keys().collect();
+        if !lost.is_subset(&self.lost) {
+            self.next_sweep = Instant::now();
+        }
+        self.lost = lost;
+        if !self.is_written || answering != self.answering {
+            self.is_written = false;
+            self.tables = Tables::new(plan, &self.host, &answering);
+            self.answering = answering;
+            self.store
+                .write(&self.tables)
+                .map_err(KernelPathError::system("write the plan to the maps"))?;
+            self.is_written = true;
+        }
+        surveyed?;
+        let next_probe = probed.map_err(KernelPathError::system("read the answers to probes"))?;
+        Ok(Some(next_probe.map_or(self.next_survey, |next| {
+            next.min(self.next_survey)
+        })))
+    }
+
+    /// Finds the devices, and gives each of them the program before any entry names it.
+    fn survey(&mut self) -> Result<(), KernelPathError> {
+        let began = Instant::now();
+        self.next_survey = began + SURVEY_EVERY;
+        let mut host = if self.needs.is_empty() {
+            Host::default()
+        } else {
+            Host::survey(&mut self.netlink, &self.needs)
+                .map_err(KernelPathError::system("list the network devices"))?
+        };
+        let mut result = Ok(());
+        for device in host.used() {
+            if let Err(error) = self.program.ensure_on(&mut self.netlink, device) {
+                host.give_up(device);
+                if !attachment::is_gone(&error) {
+                    result = Err(KernelPathError::system(&format!(
+                        "attach the program to device {device}"
+                    ))(error));
+                }
+            }
+        }
+        if !self.host.devices.is_subset(&host.devices) {
+            self.next_sweep = began;
+        }
+        let is_expecting =
+            host.lacks_veths(&self.needs) && self.needs_changed_at.elapsed() < VETH_EXPECTED_FOR;
+        let pause = if is_expecting {
+            SURVEY_SOON
+        } else {
+            SURVEY_EVERY
+        };
+        self.next_survey = began
+            + pause
+                .max(began.elapsed() * PAUSE_FACTOR)
+                .min(5 * SURVEY_EVERY);
+        if host != self.host {
+            (self.host, self.is_written) = (host, false);
+        }
+        result
+    }
+
+    fn sweep(&mut self) -> io::Result<()> {
+        let snapshot = Snapshot::take(&self.store)?;
+        let links = if snapshot.flows.is_empty() {
+            Vec::new()
+        } else {
+            links::links(&mut self.netlink)?
+        };
+        let world = World {
+            devices: &links.iter().map(|link| link.index).collect(),
+            lost: &self
+                .plan
+                .as_ref()
+                .map(|plan| self.peers.lost(plan))
+                .unwrap_or_default(),
+        };
+        sweep::sweep(&mut self.store, &snapshot, &world)?;
+        self.peers.connected = snapshot
+            .flows
+            .iter()
+            .filter_map(|(key, flow)| sweep::peer_of(key, flow))
+            .collect();
+        if !self.is_written {
+            return Ok(());
+        }
+        let used = snapshot.targets();
+        let is_kept =
+            |target: &u64| self.tables.labels.contains_key(target) || used.contains(target);
+        self.store.tallies.retain(|target, _| is_kept(target))?;
+        self.store.labels.retain(|target, _| is_kept(target))?;
+        if let Some(census) = &mut self.last_census {
+            census.targets.retain(|target, _| is_kept(target));
+        }
         Ok(())
     }
+
+    fn totals(&self, active: u64) -> io::Result<Totals> {
+        Ok(Totals {
+            active,
+            opened: self.store.count(Counter::Opened)?,
+            retried: self.store.count(Counter::Retried)?,
+            full_syn: self.store.count(Counter::FullSyn)?,
+            full_map: self.store.count(Counter::FullMap)?,
+            rejected: self.store.count(Counter::Rejected)?,
+        })
+    }
+}
+
+impl fmt::Debug for KernelPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KernelPath")
+            .field("host", &self.host)
+            .finish_non_exhaustive()
+    }
+}
+
+fn locate(file_system: &Path) -> Result<(Netlink, Pins), KernelPathError> {
+    let netlink = Netlink::open().map_err(KernelPathError::system("open a netlink socket"))?;
+    let pins = Pins::locate(file_system, &netlink).map_err(KernelPathError::system(
+        "identify the network namespace; the kernel path needs Linux 6.1 or later",
+    ))?;
+    Ok((netlink, pins))
 }

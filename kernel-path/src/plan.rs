@@ -49,6 +49,24 @@ pub struct Network {
     pub prefix_len: u8,
 }
 
+impl Network {
+    /// Clears the bits of `base` after the prefix.
+    pub(crate) fn normalized(self) -> Self {
+        let prefix_len = self.prefix_len.min(32);
+        let mask = u32::MAX
+            .checked_shl(32 - u32::from(prefix_len))
+            .unwrap_or(0);
+        Self {
+            base: Ipv4Addr::from_bits(self.base.to_bits() & mask),
+            prefix_len,
+        }
+    }
+
+    pub(crate) fn contains(self, ip: Ipv4Addr) -> bool {
+        Self { base: ip, ..self }.normalized() == self.normalized()
+    }
+}
+
 /// A container in one network. Containers of that network on other hosts reach its open ports at its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
@@ -94,7 +112,7 @@ pub enum FrontAddress {
     Service {
         /// The service address.
         ip: Ipv4Addr,
-        /// Its open TCP ports; 0 stands for all.
+        /// Its open TCP ports. 0 stands for all that no other front with this address names.
         open: Vec<u16>,
     },
 }

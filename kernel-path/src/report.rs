@@ -52,6 +52,12 @@ pub enum Obstacle {
     /// No veth of this host leads to the container.
     #[error("the container {0} has no veth on this host")]
     NoVeth(Ipv4Addr),
+    /// No device with Ethernet framing has the address and a route to other hosts.
+    #[error("no Ethernet device with a default route or a route to another node has its address")]
+    NoUplink,
+    /// The plan does not say where the target with this id is.
+    #[error("the address of the task {0} is not known yet")]
+    Unknown(String),
     /// The maps have no room for it.
     #[error("it exceeds a limit of the kernel path: {0}")]
     TooLarge(String),

@@ -1,0 +1,154 @@
+//! Loads the compiled program, and keeps it on devices.
+
+use std::error::Error;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+use aya::programs::{ProgramError, SchedClassifier};
+use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
+
+use crate::netlink::Netlink;
+use crate::{KernelPathError, attachment, links};
+
+const NAME: &str = "swarmlet_path";
+
+pub(crate) struct Program {
+    descriptor: OwnedFd,
+    id: u32,
+}
+
+impl Program {
+    /// Uses the maps that are pinned in the directory, and creates the missing ones there. The object has the maps.
+    pub(crate) fn load(pins: &Path) -> Result<(Self, Ebpf), KernelPathError> {
+        load(pins).map_err(|source| KernelPathError::Load {
+            release: rustix::system::uname()
+                .release()
+                .to_string_lossy()
+                .into_owned(),
+            source,
+        })
+    }
+
+    pub(crate) fn ensure_on(&self, netlink: &mut Netlink, device: u32) -> io::Result<()> {
+        if attachment::attached(netlink, device)? == Some(self.id) {
+            return Ok(());
+        }
+        attachment::attach(netlink, device, self.descriptor.as_fd())
+    }
+
+    /// Replaces the program of an earlier process on all devices.
+    pub(crate) fn take_over(&self, netlink: &mut Netlink) -> io::Result<()> {
+        for_each_filter(netlink, |netlink, device| {
+            attachment::attach(netlink, device, self.descriptor.as_fd())
+        })
+    }
+}
+
+pub(crate) fn detach_everywhere(netlink: &mut Netlink) -> io::Result<()> {
+    for_each_filter(netlink, attachment::detach)
+}
+
+fn for_each_filter(
+    netlink: &mut Netlink,
+    act: impl Fn(&mut Netlink, u32) -> io::Result<()>,
+) -> io::Result<()> {
+    for link in links::links(netlink)? {
+        if attachment::attached(netlink, link.index)?.is_some() {
+            match act(netlink, link.index) {
+                Err(error) if attachment::is_gone(&error) => {}
+                result => result?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn load(pins: &Path) -> Result<(Program, Ebpf), Box<dyn Error + Send + Sync>> {
+    let mut object = EbpfLoader::new()
+        // The program reads no structure of the kernel.
+        .btf(None)
+        .default_map_pin_directory(pins)
+        .load(include_bytes_aligned!("../program/forward.o"))?;
+    let program: &mut SchedClassifier = object
+        .program_mut(NAME)
+        .ok_or("the object has no program")?
+        .try_into()?;
+    match program.load() {
+        Err(ProgramError::LoadError {
+            io_error,
+            verifier_log,
+        }) => {
+            return Err(format!("{io_error}: {}", reason(&verifier_log.to_string())).into());
+        }
+        result => result?,
+    }
+    let program = Program {
+        descriptor: program.fd()?.as_fd().try_clone_to_owned()?,
+        id: program.info()?.id(),
+    };
+    Ok((program, object))
+}
+
+/// The verifier's log has thousands of lines, and ends with the reason and with statistics.
+fn reason(log: &str) -> &str {
+    let statistics = ["processed ", "stack depth", "verification time"];
+    let is_reason =
+        |line: &&str| !line.is_empty() && !statistics.iter().any(|start| line.starts_with(start));
+    log.lines().rfind(is_reason).unwrap_or("no explanation")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use ring::digest::{SHA256, digest};
+
+    use super::*;
+
+    fn sha256(bytes: &[u8]) -> String {
+        let hash = digest(&SHA256, bytes);
+        hash.as_ref()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
+    }
+
+    #[test]
+    fn the_object_was_compiled_from_these_sources() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("program");
+        let mut actual = Vec::new();
+        for entry in fs::read_dir(&directory).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            if name == "build" || [".c", ".h", ".o"].iter().any(|end| name.ends_with(end)) {
+                actual.push(format!(
+                    "{}  {name}",
+                    sha256(&fs::read(directory.join(&name)).unwrap())
+                ));
+            }
+        }
+        let mut recorded: Vec<_> = include_str!("../program/SHA256SUMS").lines().collect();
+        actual.sort();
+        recorded.sort_unstable();
+        assert_eq!(actual, recorded, "run `make kernel-program`");
+    }
+
+    #[test]
+    fn changed_maps_have_a_new_version() {
+        let lines = include_str!("../program/maps.h").lines();
+        let code: String = lines
+            .flat_map(|line| line.split("//").take(1).flat_map(str::split_whitespace))
+            .collect();
+        assert_eq!(
+            (crate::layout::VERSION, &sha256(code.as_bytes())[..16]),
+            (1, "ca24d21b629bc7d2"),
+            "if pinned maps of the last release no longer fit, raise layout::VERSION; then record the hash here"
+        );
+    }
+
+    #[test]
+    fn the_reason_is_the_last_line_before_the_statistics() {
+        let log = "7: (85) call 163\nunknown func 163\nverification time 9 usec\nstack depth 8\nprocessed 7 insns\n\n";
+        assert_eq!(reason(log), "unknown func 163");
+    }
+}
