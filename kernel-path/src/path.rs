@@ -23,6 +23,8 @@ use crate::{
 
 /// A filter that another program has removed is back after this time.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
+/// Also with an empty plan, and with so many devices that a survey is slow.
+const SURVEY_AT_LEAST: Duration = Duration::from_secs(5);
 /// A container is planned shortly before the engine creates its veth, so surveys are frequent for a while.
 const SURVEY_SOON: Duration = Duration::from_millis(100);
 const VETH_EXPECTED_FOR: Duration = Duration::from_secs(10);
@@ -269,12 +271,8 @@ impl KernelPath {
     fn survey(&mut self) -> Result<(), KernelPathError> {
         let began = Instant::now();
         self.next_survey = began + SURVEY_EVERY;
-        let mut host = if self.needs.is_empty() {
-            Host::default()
-        } else {
-            Host::survey(&mut self.netlink, &self.needs)
-                .map_err(KernelPathError::system("list the network devices"))?
-        };
+        let mut host = Host::survey(&mut self.netlink, &self.needs)
+            .map_err(KernelPathError::system("list the network devices"))?;
         let mut result = Ok(());
         for device in host.used() {
             if let Err(error) = self.program.ensure_on(&mut self.netlink, device) {
@@ -293,13 +291,15 @@ impl KernelPath {
             host.lacks_veths(&self.needs) && self.needs_changed_at.elapsed() < VETH_EXPECTED_FOR;
         let pause = if is_expecting {
             SURVEY_SOON
+        } else if self.needs.is_empty() {
+            SURVEY_AT_LEAST
         } else {
             SURVEY_EVERY
         };
         self.next_survey = began
             + pause
                 .max(began.elapsed() * PAUSE_FACTOR)
-                .min(5 * SURVEY_EVERY);
+                .min(SURVEY_AT_LEAST);
         if host != self.host {
             (self.host, self.is_written) = (host, false);
         }

@@ -117,7 +117,10 @@ impl Store {
         self.settings.set(0, settings)?;
         self.networks.extend(&tables.networks)?;
         self.addresses.replace(&tables.addresses)?;
-        self.uplinks.replace(&tables.uplinks)?;
+        // A former uplink still answers probes, or peers would take this host for lost and end its last connections.
+        self.uplinks
+            .retain(|device, _| tables.devices.contains(device))?;
+        self.uplinks.extend(&tables.uplinks)?;
         for &cursor in &tables.cursors {
             // Hosts that all began with the first turn would send their first connections to the same target.
             self.cursors

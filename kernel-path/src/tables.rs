@@ -14,6 +14,8 @@ const THIS_HOST: Ip = [0; 4];
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tables {
     pub(crate) key: Option<Key>,
+    /// All that exist.
+    pub(crate) devices: BTreeSet<u32>,
     pub(crate) uplinks: BTreeMap<u32, u32>,
     pub(crate) addresses: BTreeMap<Ip, u32>,
     pub(crate) networks: BTreeMap<Prefix, u32>,
@@ -42,6 +44,7 @@ impl Tables {
         };
         let mut tables = Self {
             key: plan.key,
+            devices: host.devices.clone(),
             uplinks: host
                 .uplinks
                 .iter()
