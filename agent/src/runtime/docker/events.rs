@@ -68,6 +68,7 @@ async fn next(
             State::Disconnected { pause, told } => {
                 if told.is_none() {
                     runtime.cache.disable();
+                    runtime.recent.disable();
                     runtime.unlimited_logs.forget();
                 }
                 tokio::time::sleep(pause).await;
@@ -136,6 +137,7 @@ async fn connect(
         .build();
     if told.is_none() {
         runtime.cache.enable();
+        runtime.recent.enable();
     }
     Ok(State::Connected {
         events: client.events(Some(options)).boxed(),
@@ -149,7 +151,8 @@ fn after(event: &EventMessage) -> Option<Moment> {
     Some(Duration::from_nanos(at + 1))
 }
 
-/// Converts an event. Ignores events of copies, because a copy of a task's container has the same labels.
+/// Converts an event. Ignores events of copies, because a copy of a task's container has the same labels, and
+/// the event of a start that this runtime has requested.
 pub(super) fn read(runtime: &DockerRuntime, event: &EventMessage) -> Option<RuntimeEvent> {
     let actor = event.actor.as_ref()?;
     let container = actor.id.as_ref()?;
@@ -163,6 +166,9 @@ pub(super) fn read(runtime: &DockerRuntime, event: &EventMessage) -> Option<Runt
         _ => {}
     }
     runtime.cache.forget(container);
+    if event.action.as_deref() == Some("start") && runtime.recent.take_start(container) {
+        return None;
+    }
     let known = runtime.identities.of(&task);
     if known.is_some_and(|known| known != *container) {
         return None;

@@ -68,11 +68,17 @@ async fn reply(mut stream: UnixStream, answer: &impl Fn(&str) -> Reply) -> std::
     }
 }
 
-/// Only a body of unknown length is waited for: its sender fails if the connection closes early.
+/// Whether the body has arrived, too. Its sender fails if the connection closes early.
 fn is_complete(request: &[u8]) -> bool {
     let text = String::from_utf8_lossy(request);
-    text.split_once("\r\n\r\n").is_some_and(|(head, _)| {
-        !head.contains("transfer-encoding: chunked") || text.ends_with("\r\n0\r\n\r\n")
+    text.split_once("\r\n\r\n").is_some_and(|(head, body)| {
+        if head.contains("transfer-encoding: chunked") {
+            return text.ends_with("\r\n0\r\n\r\n");
+        }
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "));
+        length.is_none_or(|length| body.len() >= length.parse().unwrap())
     })
 }
 

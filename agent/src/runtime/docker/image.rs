@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth};
 
 use super::login::Verdict;
+use super::recent::ImageFacts;
 use super::record::Brought;
 use super::{Answer, CALL_DEADLINE, DockerRuntime};
 use crate::runtime::{RuntimeError, Scope};
@@ -103,6 +104,8 @@ impl DockerRuntime {
                     arch: found.architecture.unwrap_or_default(),
                 };
                 check_platform(image, &made_for, &host_platform(), Path::new(EMULATORS))?;
+                let health = found.config.and_then(|config| config.healthcheck);
+                self.recent.note_image(image, ImageFacts { health });
                 Ok(true)
             }
             Answer::Error(404, _) => Ok(false),

@@ -33,6 +33,7 @@ mod older_mounts;
 mod options;
 mod pulls;
 mod read_ahead;
+mod recent;
 mod record;
 mod resolve;
 mod rotation;
@@ -72,6 +73,7 @@ use self::identity::Identities;
 use self::inspect::Inspections;
 use self::kills::Kills;
 use self::pulls::Pulls;
+use self::recent::Recent;
 use self::rotation::Unlimited;
 use super::copy::ContainerFiles;
 use super::exec::{ExecCommand, Execution};
@@ -120,6 +122,7 @@ pub struct DockerRuntime {
     identities: Identities,
     kills: Kills,
     cache: Cache,
+    recent: Recent,
     inspections: Inspections,
     creations: Creations,
     clients: Clients,
@@ -156,6 +159,7 @@ impl DockerRuntime {
             identities: Identities::default(),
             kills: Kills::default(),
             cache: Cache::default(),
+            recent: Recent::default(),
             inspections: Inspections::default(),
             creations: Creations::default(),
             clients: Clients::default(),
@@ -503,6 +507,8 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 mod fake_engine;
 #[cfg(test)]
 mod identity_tests;
+#[cfg(test)]
+mod start_tests;
 #[cfg(test)]
 mod strange_tests;
 

@@ -3,13 +3,15 @@
 //! The engine's default driver, `json-file`, writes one file that grows until the disk is full. Options in the request
 //! would win over the engine's own, and its API does not list these: they may come from a file or from flags. Only a
 //! container shows them. So the first container after a start of the engine is created as requested and inspected. If
-//! its log has no limit, it is created again, before it has ever run.
+//! its log has no limit, it is created again, before it has ever run. Other containers wait for this result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, HostConfigLogConfig};
 use bollard::query_parameters::InspectContainerOptions;
+use tokio::time::timeout;
 
 use super::{CALL_DEADLINE, DockerRuntime};
 use crate::runtime::RuntimeError;
@@ -21,9 +23,17 @@ const JSON_FILE: &str = "json-file";
 const SIZE: (&str, &str) = ("max-size", "10m");
 const FILES: (&str, &str) = ("max-file", "5");
 
+/// How long a container waits for the inspection of the first one. A creation normally takes less than a second, but
+/// minutes if the engine fills a volume.
+const PATIENCE: Duration = Duration::from_secs(2);
+
 /// Whether the engine leaves logs unlimited, by the name of the requested driver. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Unlimited(Arc<Mutex<BTreeMap<String, bool>>>);
+pub(super) struct Unlimited {
+    known: Arc<Mutex<BTreeMap<String, bool>>>,
+    /// Held while a container is created to find this out.
+    trial: Arc<tokio::sync::Mutex<()>>,
+}
 
 impl Unlimited {
     /// The engine may have started again, with other options.
@@ -32,7 +42,7 @@ impl Unlimited {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -53,7 +63,15 @@ impl DockerRuntime {
         if has_size(&asked) || !["", JSON_FILE].contains(&driver.as_str()) {
             return create(body).await;
         }
-        let known = self.unlimited_logs.lock().get(&driver).copied();
+        let known = || self.unlimited_logs.lock().get(&driver).copied();
+        let trial = match known() {
+            Some(_) => None,
+            None => timeout(PATIENCE, self.unlimited_logs.trial.lock())
+                .await
+                .ok(),
+        };
+        let known = known();
+        let trial = trial.filter(|_| known.is_none());
         match known {
             Some(false) => return create(body).await,
             Some(true) => {}
@@ -61,6 +79,7 @@ impl DockerRuntime {
                 let id = create(body.clone()).await?;
                 let is_unlimited = self.has_unlimited_log(&id).await?;
                 self.unlimited_logs.lock().insert(driver, is_unlimited);
+                drop(trial);
                 if !is_unlimited {
                     return Ok(id);
                 }
@@ -136,6 +155,22 @@ mod tests {
         let own = json!({"Type": "json-file", "Config": {"max-file": "2", "tag": "a"}});
         let sent = requests(own, plain).await;
         assert_eq!(sent[2], "max-file=2 max-size=10m tag=a");
+    }
+
+    /// The engine copies the files of an image into a new volume.
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_first_container_delays_others_only_briefly() {
+        let runtime = DockerRuntime::new(None).unwrap();
+        let begun = tokio::time::Instant::now();
+        let body = ContainerCreateBody::default;
+        let refusal = || RuntimeError::Refused("reached the engine".to_owned());
+        tokio::select! {
+            biased;
+            _ = runtime.create_rotated(body(), |_| std::future::pending()) => unreachable!(),
+            second = runtime.create_rotated(body(), |_| std::future::ready(Err(refusal()))) => {
+                assert_eq!((second, begun.elapsed()), (Err(refusal()), PATIENCE));
+            }
+        }
     }
 
     #[tokio::test]

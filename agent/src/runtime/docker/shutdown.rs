@@ -18,7 +18,8 @@ use crate::runtime::RuntimeError;
 const DEFAULT_NETWORK: &str = "bridge";
 
 /// Data that distinguishes the current run of the engine from earlier ones, requested at most once. It is used for
-/// one inspection of the containers only, because the engine may restart at any time.
+/// one inspection of the containers or for [one burst of starts](super::recent) only, because the engine may restart at
+/// any time.
 #[derive(Debug, Default)]
 pub(super) struct Run {
     default_network: OnceCell<Option<String>>,
@@ -39,10 +40,7 @@ impl DockerRuntime {
         let Some(before) = labels.and_then(|labels| labels.get(label::ENGINE_RUN)) else {
             return Ok(false);
         };
-        let now = run
-            .default_network
-            .get_or_try_init(|| self.default_network());
-        if now.await?.as_deref().is_none_or(|now| now == *before) {
+        if self.identify(run).await?.is_none_or(|now| now == before) {
             return Ok(false);
         }
         // With live-restore the engine stops no container. Its network is created again if all
@@ -52,7 +50,14 @@ impl DockerRuntime {
     }
 
     /// The identifier of the default network, unless the engine is configured to have none.
-    pub(super) async fn default_network(&self) -> Result<Option<String>, RuntimeError> {
+    pub(super) async fn identify<'a>(&self, run: &'a Run) -> Result<Option<&'a str>, RuntimeError> {
+        let id = run
+            .default_network
+            .get_or_try_init(|| self.default_network());
+        Ok(id.await?.as_deref())
+    }
+
+    async fn default_network(&self) -> Result<Option<String>, RuntimeError> {
         let options = ListNetworksOptionsBuilder::new()
             .filters(&HashMap::from([("name", vec![DEFAULT_NETWORK])]))
             .build();

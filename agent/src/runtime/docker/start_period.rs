@@ -7,6 +7,7 @@
 use bollard::models::{ContainerCreateBody, HealthConfig};
 use swarmlet_core::model::{HealthCheck, Task};
 
+use super::recent::ImageFacts;
 use super::{Answer, CALL_DEADLINE, DockerRuntime};
 use crate::runtime::RuntimeError;
 
@@ -27,16 +28,24 @@ impl DockerRuntime {
         let Some(image) = image.filter(|_| task.spec.has_compose_defaults()) else {
             return Ok(());
         };
+        let of_image = self.image_facts(image).await?.health;
+        let failures = task.restart.failures;
+        complete(&mut body.healthcheck, of_image.as_ref(), failures);
+        Ok(())
+    }
+
+    async fn image_facts(&self, image: &str) -> Result<ImageFacts, RuntimeError> {
+        if let Some(facts) = self.recent.image(image) {
+            return Ok(facts);
+        }
         let client = self.client(CALL_DEADLINE)?;
         let call = client.inspect_image(image);
-        let of_image = match self.call(CALL_DEADLINE, call).await? {
+        let health = match self.call(CALL_DEADLINE, call).await? {
             Answer::Value(found) => found.config.and_then(|config| config.healthcheck),
             Answer::Error(404, message) => return Err(RuntimeError::Unprepared(message)),
             Answer::Error(_, message) => return Err(RuntimeError::Refused(message)),
         };
-        let failures = task.restart.failures;
-        complete(&mut body.healthcheck, of_image.as_ref(), failures);
-        Ok(())
+        Ok(ImageFacts { health })
     }
 }
 

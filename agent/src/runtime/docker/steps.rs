@@ -33,6 +33,7 @@ impl DockerRuntime {
     ) -> Result<Container, RuntimeError> {
         let started = self.create_and_start(scope, task, ports, main).await;
         if started.is_err() {
+            self.recent.doubt();
             self.doubt_networks().await;
         }
         started
@@ -110,9 +111,9 @@ impl DockerRuntime {
         create::cap_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         hosts::mount(scope, task, &mut body)?;
         self.add_start_period(task, &mut body).await?;
-        if let Some(run) = self.default_network().await? {
+        if let Some(run) = self.identify(&self.recent.run()).await? {
             let labels = body.labels.get_or_insert_default();
-            labels.insert(label::ENGINE_RUN.to_owned(), run);
+            labels.insert(label::ENGINE_RUN.to_owned(), run.to_owned());
         }
         let (runtime, name) = (self.clone(), task.container_name());
         let rotates = task.spec.has_compose_defaults();
@@ -162,6 +163,7 @@ impl DockerRuntime {
             }
         }
         let attached = self.attach_client(task, id).await?;
+        self.recent.expect_start(id);
         let call = client.start_container(id, None::<StartContainerOptions>);
         match self.call(CALL_DEADLINE, call).await? {
             Answer::Value(()) => {
