@@ -119,7 +119,7 @@ BUILD = $(CARGO) build --workspace --locked --exclude swarmlet-bench
 test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests/*.rs) $(1:%=%/tests/*/main.rs)))))
 SCENARIO_TESTS = $(call test_names,compose core proto)
 # Tests of routes, rules and BPF programs. They need root, and programs that install-prerequisites installs.
-NAMESPACE_TESTS = steering kernel containers
+NAMESPACE_TESTS = steering kernel containers packets
 # The tests in docker need an engine, which test-docker starts for them. Those in s3_servers need their servers.
 CRATE_TESTS = $(filter-out docker s3_servers $(NAMESPACE_TESTS) $(SCENARIO_TESTS),\
 	$(call test_names,$(filter-out integration-tests,$(patsubst %/tests,%,$(wildcard */tests)))))
