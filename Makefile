@@ -230,8 +230,12 @@ faults-doc: test-build ## Writes target/faults.md from the measurements of the l
 	$(TEST) -q --test clusters -- --list --skip script:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: no_connection_lost:: \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
 
-.PHONY: test-machines
-test-machines: ## Installs, upgrades, reboots and removes a cluster on two virtual machines (as root; not in CI).
+.PHONY: test-machines test-verifiers
+# One test at a time, because an emulated processor is slow. TESTS=NAME chooses some.
+test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 13, in virtual machines (as root; not in CI).
+	$(TEST) --config 'target.$(TRIPLE).runner = ["$(CURDIR)/integration-tests/on-kernels"]' --test packets -- --test-threads=1 $(TESTS)
+
+test-machines: test-verifiers ## Also installs, upgrades, reboots and removes a cluster on two virtual machines (as root; not in CI).
 	integration-tests/install-prerequisites
 	$(BUILD) --bins --test machines
 	SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
