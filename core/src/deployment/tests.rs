@@ -572,6 +572,12 @@ fn a_deployment_switches_the_path_of_a_network_and_keeps_its_tasks() {
         },
     };
     let mut shop = Shop::new();
+    let mut description = crate::testing::node(1).description;
+    description.relay_port = 2374;
+    shop.world.ok(Command::DescribeNode {
+        id: crate::testing::node_id(1),
+        description: Box::new(description),
+    });
     let mut web = service("web", "v1");
     web.task.networks = vec![Attachment {
         network: "back".to_owned(),
@@ -580,8 +586,12 @@ fn a_deployment_switches_the_path_of_a_network_and_keeps_its_tasks() {
     let first = vec![put(1, Forward::Proxy, false), shop.put(web)];
     shop.start(first, None).unwrap();
     shop.run();
-    let tasks = shop.world.members();
-    assert_eq!(tasks.len(), 1);
+    let places = |world: &World| -> Vec<_> {
+        let tasks = world.members().into_iter();
+        tasks.map(|task| (task.id, task.networks)).collect()
+    };
+    let tasks = places(&shop.world);
+    assert_eq!((tasks.len(), tasks[0].1.len()), (1, 1));
     for (forward, expected) in [
         (Forward::Kernel, &["updated"][..]),
         (Forward::Kernel, &[]),
@@ -596,7 +606,7 @@ fn a_deployment_switches_the_path_of_a_network_and_keeps_its_tasks() {
         let network = crate::endpoints::derive(state).networks.remove(0);
         assert_eq!(network.id, NetworkId::from_random(1));
         assert_eq!(network.forward, forward);
-        assert_eq!(shop.world.members(), tasks);
+        assert_eq!(places(&shop.world), tasks);
     }
     let refused = shop.start(vec![put(2, Forward::Kernel, true)], None);
     assert!(refused.unwrap_err().contains("back"));
