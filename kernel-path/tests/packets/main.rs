@@ -19,6 +19,7 @@ mod counts;
 mod fallback;
 mod forwarding;
 mod lifecycle;
+mod mishaps;
 mod options;
 mod retries;
 mod strangers;
