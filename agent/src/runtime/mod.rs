@@ -118,7 +118,8 @@ pub trait Runtime: Send + Sync {
     ) -> BoxFuture<'a, Result<Option<Container>, RuntimeError>>;
 
     /// Returns all containers of the scope's node and cluster, including those that have ended. Fails only if the
-    /// containers cannot be listed. One that cannot be inspected does not affect the others.
+    /// containers cannot be listed. One that cannot be inspected does not affect the others. A container may be missing
+    /// while a call of [`start`](Self::start) starts it.
     fn list<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Listed, RuntimeError>>;
 
     /// Says when to inspect containers. The first event is a [`RuntimeEvent::Relist`], once the runtime answers. The

@@ -296,6 +296,33 @@ async fn a_container_that_the_engine_does_not_describe_hides_no_other_one() {
     assert_eq!(again.count(), 1, "the engine keeps every request");
 }
 
+/// Such lists would take so long that a busy engine counts as hanging.
+#[tokio::test]
+async fn a_list_does_not_wait_for_a_container_that_this_runtime_starts() {
+    let [one, two] = [1, 2].map(|id| fake::task(id, |_| {}));
+    let containers = Containers::new(&[Has::of(&one, "one"), Has::of(&two, "two")]);
+    let (engine, begun) = (containers.clone(), Arc::new(tokio::sync::Notify::new()));
+    let begins = begun.clone();
+    let (runtime, _, _directory) = runtime(move |request| {
+        if request.starts_with("POST /containers/two/start") {
+            begins.notify_one();
+            return Reply::NEVER;
+        }
+        Reply::from(engine.answer(request))
+    });
+    let created = tokio::spawn(async { Ok("two".to_owned()) });
+    runtime.creations.keep(&two.id, created);
+    let scope = fake::scope("/tasks");
+    tokio::select! {
+        started = runtime.start(&scope, &two, &[]) => panic!("{started:?}"),
+        _ = async { begun.notified().await; listed(&runtime).await } => {}
+    }
+    let asked = containers.asked();
+    assert_eq!(asked, ["GET /containers/json", "GET /containers/one/json"]);
+    // The start was cancelled, so only a list can show how far it came.
+    assert_eq!(listed(&runtime).await.len(), 2);
+}
+
 /// The engine needed longer to create it than one attempt to start the task waits.
 #[tokio::test]
 async fn a_container_that_was_created_late_is_started() {

@@ -28,23 +28,22 @@ const CONCURRENT_INSPECTIONS: usize = 8;
 /// not describe it meanwhile, and the start may wait for a file server that is down.
 const LIST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The containers whose inspection a list has requested and the engine has not answered. Clones share them.
+/// The containers for which the engine has not answered a request of one kind. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Inspections(Arc<Mutex<BTreeSet<String>>>);
+pub(super) struct Requests(Arc<Mutex<BTreeSet<String>>>);
 
-/// An inspection that the engine has not answered yet.
-struct Inspection {
-    all: Inspections,
+/// A request that the engine has not answered yet.
+pub(super) struct Request {
+    all: Requests,
     container: String,
 }
 
-impl Inspections {
-    /// Begins an inspection; `None` if the last one of this container is not answered yet. Lists are frequent, and the
-    /// engine would have to keep every request.
-    fn begin(&self, container: &str) -> Option<Inspection> {
+impl Requests {
+    /// Begins a request; `None` if the last one for this container is not answered yet.
+    pub(super) fn begin(&self, container: &str) -> Option<Request> {
         let container = container.to_owned();
         let is_first = self.lock().insert(container.clone());
-        is_first.then(|| Inspection {
+        is_first.then(|| Request {
             all: self.clone(),
             container,
         })
@@ -55,7 +54,7 @@ impl Inspections {
     }
 }
 
-impl Drop for Inspection {
+impl Drop for Request {
     fn drop(&mut self) {
         self.all.lock().remove(&self.container);
     }
@@ -188,12 +187,17 @@ impl DockerRuntime {
         if let Some(container) = self.cache.get(&found.id, &found.summary) {
             return Ok(Some(container));
         }
+        if self.starts.lock().contains(&found.id) {
+            // The engine would answer only after the start, which reports the container itself.
+            return Ok(None);
+        }
         let silent = || {
             RuntimeError::Unavailable(format!(
                 "the Docker engine at {} does not answer docker inspect {}",
                 self.host, found.id
             ))
         };
+        // Lists are frequent, and the engine would have to keep every request.
         let inspection = self.inspections.begin(&found.id).ok_or_else(silent)?;
         let (runtime, run) = (self.clone(), run.clone());
         let asked = tokio::spawn(async move {

@@ -70,7 +70,7 @@ use self::clients::Clients;
 use self::creations::Creations;
 use self::directories::Directories;
 use self::identity::Identities;
-use self::inspect::Inspections;
+use self::inspect::Requests;
 use self::kills::Kills;
 use self::pulls::Pulls;
 use self::recent::Recent;
@@ -123,7 +123,9 @@ pub struct DockerRuntime {
     kills: Kills,
     cache: Cache,
     recent: Recent,
-    inspections: Inspections,
+    /// The inspections that lists have requested.
+    inspections: Requests,
+    starts: Requests,
     creations: Creations,
     clients: Clients,
     pulls: Pulls,
@@ -160,7 +162,8 @@ impl DockerRuntime {
             kills: Kills::default(),
             cache: Cache::default(),
             recent: Recent::default(),
-            inspections: Inspections::default(),
+            inspections: Requests::default(),
+            starts: Requests::default(),
             creations: Creations::default(),
             clients: Clients::default(),
             pulls: Pulls::default(),

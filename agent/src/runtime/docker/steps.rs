@@ -164,6 +164,7 @@ impl DockerRuntime {
         }
         let attached = self.attach_client(task, id).await?;
         self.recent.expect_start(id);
+        let _starting = self.starts.begin(id);
         let call = client.start_container(id, None::<StartContainerOptions>);
         match self.call(CALL_DEADLINE, call).await? {
             Answer::Value(()) => {
