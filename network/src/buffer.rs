@@ -5,14 +5,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::ops::{Deref, DerefMut};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-
-use crate::watchdog::Watchdog;
+use std::ops::{Deref, DerefMut, Range};
 
 /// Maximum number of bytes that a thread keeps in free buffers of each size. More are in use at the
 /// same time only while connections are blocked.
@@ -100,95 +93,113 @@ impl Drop for Buffer {
     }
 }
 
-/// A socket below TLS. rustls itself reads 4 KiB at a time; this reads as much as there is.
-#[derive(Debug)]
-pub(crate) struct ReadAhead {
-    socket: TcpStream,
-    watchdog: Watchdog,
-    /// Received bytes that TLS has not taken yet.
-    received: Option<(Buffer, std::ops::Range<usize>)>,
-    size: Size,
-}
+/// Bytes that wait for their next step. They have a buffer only while there are any.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog(Option<(Buffer, Range<usize>)>);
 
-impl ReadAhead {
-    pub(crate) fn new(socket: TcpStream, watchdog: Watchdog) -> Self {
-        Self {
-            socket,
-            watchdog,
-            received: None,
-            size: Size::default(),
+impl Backlog {
+    /// Lets `fill` write into at least `least` bytes of room behind the present ones. Both return how many it wrote.
+    ///
+    /// # Errors
+    ///
+    /// The largest buffer is too small.
+    pub(crate) fn append(
+        &mut self,
+        least: usize,
+        fill: impl FnOnce(&mut [u8]) -> usize,
+    ) -> io::Result<usize> {
+        let len = self.len();
+        if len + least > Size::Bulk.bytes() {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        let (mut buffer, mut held) = match self.0.take() {
+            Some((buffer, held)) if held.end + least <= buffer.len() => (buffer, held),
+            before => {
+                let mut buffer = Buffer::take(Size::fitting(len + least));
+                if let Some((before, held)) = before {
+                    buffer[..len].copy_from_slice(&before[held]);
+                }
+                (buffer, 0..len)
+            }
+        };
+        let filled = fill(&mut buffer[held.end..]);
+        held.end += filled;
+        self.0 = (!held.is_empty()).then_some((buffer, held));
+        Ok(filled)
+    }
+
+    /// Appends a copy. Fails like [`Backlog::append`].
+    pub(crate) fn extend(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if !bytes.is_empty() {
+            self.append(bytes.len(), |room| {
+                room[..bytes.len()].copy_from_slice(bytes);
+                bytes.len()
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Removes the first bytes.
+    pub(crate) fn consume(&mut self, len: usize) {
+        match &mut self.0 {
+            Some((_, held)) if len < held.len() => held.start += len,
+            _ => self.0 = None,
         }
     }
 
-    pub(crate) fn socket(&self) -> &TcpStream {
-        &self.socket
-    }
-
-    /// Whether the other side has sent nothing, not even the end.
-    pub(crate) fn is_silent(&self) -> bool {
-        let next = self.socket.try_read(&mut [0]);
-        self.received.is_none()
-            && matches!(next, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+    #[cfg(test)]
+    pub(crate) fn has_buffer(&self) -> bool {
+        self.0.is_some()
     }
 }
 
-impl AsyncRead for ReadAhead {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        wanted: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.received.is_none() {
-            this.watchdog.check(&this.socket, cx)?;
-            ready!(this.socket.poll_read_ready(cx))?;
-            let mut buffer = Buffer::take(this.size);
-            let mut free = ReadBuf::new(&mut buffer);
-            ready!(Pin::new(&mut this.socket).poll_read(cx, &mut free))?;
-            let len = free.filled().len();
-            this.size = Size::after(len);
-            this.received = Some((buffer, 0..len));
+impl Deref for Backlog {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.0 {
+            Some((buffer, held)) => &buffer[held.clone()],
+            None => &[],
         }
-        if let Some((buffer, left)) = &mut this.received {
-            let len = left.len().min(wanted.remaining());
-            wanted.put_slice(&buffer[left.start..left.start + len]);
-            left.start += len;
-            if left.start == left.end {
-                this.received = None;
+    }
+}
+
+impl DerefMut for Backlog {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        match &mut self.0 {
+            Some((buffer, held)) => &mut buffer[held.clone()],
+            None => &mut [],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn a_backlog_is_a_bounded_queue(
+            steps in prop::collection::vec((0..90_000_usize, 0..90_000_usize), 1..30),
+        ) {
+            let bytes: Vec<u8> = (0..=250).collect::<Vec<_>>().repeat(400);
+            let (mut backlog, mut expected) = (Backlog::default(), Vec::new());
+            for (added, taken) in steps {
+                let fits = expected.len() + added <= Size::Bulk.bytes();
+                prop_assert_eq!(backlog.extend(&bytes[..added]).is_ok(), fits);
+                if fits {
+                    expected.extend_from_slice(&bytes[..added]);
+                }
+                let taken = taken.min(expected.len());
+                backlog.consume(taken);
+                expected.drain(..taken);
+                prop_assert!(*backlog == *expected);
+                prop_assert_eq!(backlog.has_buffer(), !expected.is_empty());
             }
         }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for ReadAhead {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        this.watchdog.before_write(&this.socket, cx)?;
-        Pin::new(&mut this.socket).poll_write_vectored(cx, bytes)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
     }
 }

@@ -5,9 +5,10 @@
 //! one of these two frames. The receiver of a reset sends its last frame, if it has not done so
 //! yet. Both sides therefore know when the link is free, even after a reset.
 //!
-//! Both directions run in one task and share no lock.
+//! Both directions run in one task and share no lock. They move bulk data in [turns](turn).
 
 mod plain;
+mod turn;
 
 use std::io;
 use std::ops::Range;
@@ -17,6 +18,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use self::turn::{Quota, Turns, in_turns};
 use crate::buffer::{Buffer, Size};
 
 pub(crate) use plain::forward;
@@ -40,23 +42,22 @@ pub(crate) enum Ended {
 /// # Errors
 ///
 /// The link has failed. The socket must then be reset.
-pub(crate) async fn carry<L>(
-    socket: &mut TcpStream,
-    link: &mut L,
+pub(crate) fn carry<'a, L>(
+    socket: &'a mut TcpStream,
+    link: &'a mut L,
     moved: impl FnMut(usize, usize),
-) -> io::Result<Ended>
+) -> impl Future<Output = io::Result<Ended>>
 where
     L: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut carrier = Carrier {
+    in_turns(Carrier {
         socket,
         link,
         moved,
         out: Out::default(),
         back: Back::default(),
         is_reset: false,
-    };
-    std::future::poll_fn(|cx| carrier.poll(cx)).await
+    })
 }
 
 struct Carrier<'a, L, M> {
@@ -75,6 +76,7 @@ struct Out {
     /// A frame, header first, and the part of it that the link has not taken yet.
     frame: Option<(Buffer, Range<usize>)>,
     size: Size,
+    quota: Quota,
     /// The last frame is in the buffer, or was sent.
     has_ended: bool,
 }
@@ -89,16 +91,23 @@ struct Back {
     frame_left: usize,
     /// Received bytes, and the part of them that the socket has not taken yet.
     received: Option<(Buffer, Range<usize>)>,
+    quota: Quota,
     must_shut_down: bool,
     /// The last frame was received.
     has_ended: bool,
 }
 
-impl<L, M> Carrier<'_, L, M>
+impl<L, M> Turns for Carrier<'_, L, M>
 where
     L: AsyncRead + AsyncWrite + Unpin,
     M: FnMut(usize, usize),
 {
+    type Output = io::Result<Ended>;
+
+    fn quotas(&mut self) -> [&mut Quota; 2] {
+        [&mut self.out.quota, &mut self.back.quota]
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ended>> {
         loop {
             let was_reset = self.is_reset;
@@ -118,7 +127,13 @@ where
             }
         }
     }
+}
 
+impl<L, M> Carrier<'_, L, M>
+where
+    L: AsyncRead + AsyncWrite + Unpin,
+    M: FnMut(usize, usize),
+{
     fn poll_out(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             if let Some((buffer, pending)) = &mut self.out.frame {
@@ -140,6 +155,7 @@ where
                 self.out.end(RESET);
                 continue;
             }
+            ready!(self.out.quota.poll());
             // An error is reported by the read.
             let _ = ready!(self.socket.poll_read_ready(cx));
             let mut buffer = Buffer::take(self.out.size);
@@ -150,6 +166,7 @@ where
                 Ok(()) if len == 0 => self.out.end(0),
                 Ok(()) => {
                     self.out.send(buffer, len);
+                    self.out.quota.note(len);
                     (self.moved)(len, 0);
                 }
                 Err(_) => self.is_reset = true,
@@ -182,6 +199,7 @@ where
                 }
                 continue;
             }
+            ready!(self.back.quota.poll());
             ready!(self.poll_receive(cx))?;
         }
     }
@@ -201,6 +219,7 @@ where
             return Poll::Pending;
         }
         self.back.frame_left -= len;
+        self.back.quota.note(len);
         self.back.received = Some((buffer, 0..len));
         Poll::Ready(Ok(()))
     }

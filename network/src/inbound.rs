@@ -13,7 +13,6 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -128,14 +127,37 @@ impl Inbound {
         Some(Arc::clone(handshakes.entry(address).or_insert_with(new)))
     }
 
+    /// Serves a link. The task keeps this future for as long as a connection lasts, so all other steps are boxed.
     async fn serve(
         &self,
         socket: TcpStream,
         node: Option<Arc<Semaphore>>,
         mut stranger: Option<OwnedSemaphorePermit>,
     ) -> Result<(), InboundError> {
-        let Some(tls) = self.tls.load_full() else {
+        let Some((mut stream, peer)) = Box::pin(self.greet(socket, node)).await? else {
             return Ok(());
+        };
+        loop {
+            let next = Box::pin(self.next_connection(&peer, &mut stream, &mut stranger));
+            let Some(mut socket) = next.await? else {
+                return Ok(());
+            };
+            let ended = carry(&mut socket, &mut *stream, |_, _| {}).await;
+            if !matches!(ended, Ok(Ended::Closed)) {
+                socket::reset(socket);
+            }
+            ended.map_err(WireError::from)?;
+        }
+    }
+
+    /// Makes the handshake, and returns the link with the other node's id; `None` if this node has no certificate yet.
+    async fn greet(
+        &self,
+        socket: TcpStream,
+        node: Option<Arc<Semaphore>>,
+    ) -> Result<Option<(Box<Stream>, String)>, InboundError> {
+        let Some(tls) = self.tls.load_full() else {
+            return Ok(None);
         };
         let socket = link::prepare(socket, link::PATIENCE).map_err(InboundError::Handshake)?;
         let handshake = async {
@@ -144,43 +166,55 @@ impl Inbound {
                 Some(handshakes) => handshakes.acquire().await.ok(),
                 None => None,
             };
-            let mut stream = TlsAcceptor::from(tls).accept(socket).await?;
+            let mut stream = Stream::accept(tls, socket).await?;
             stream.write_all(&[GREETING]).await?;
             stream.flush().await?;
-            Ok(link::established(stream))
+            Ok(stream)
         };
         let handshake = timeout(HANDSHAKE_TIMEOUT, handshake).await;
-        let mut stream = handshake
+        let stream = handshake
             .map_err(|_| InboundError::Silent)?
             .map_err(InboundError::Handshake)?;
-        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let peer = PeerIdentity::from_certificates(chain)?.node.to_string();
+        let peer = PeerIdentity::from_certificates(stream.peer_certificates())?;
+        Ok(Some((stream, peer.node.to_string())))
+    }
+
+    /// Serves requests until a container has accepted a connection; `None` if the link must be closed.
+    async fn next_connection(
+        &self,
+        peer: &str,
+        stream: &mut Stream,
+        stranger: &mut Option<OwnedSemaphorePermit>,
+    ) -> Result<Option<TcpStream>, WireError> {
         loop {
-            let patience = match &stranger {
+            let patience = match stranger {
                 Some(_) => HANDSHAKE_TIMEOUT,
                 None => REQUEST_TIMEOUT,
             };
-            let request = timeout(patience, Request::read(&mut stream));
+            let request = timeout(patience, Request::read(stream));
             let request = match self.retired.run_until_cancelled(request).await {
                 Some(Ok(request)) => request?,
                 // The dialler notices the end, and repeats a request that is on its way.
-                Some(Err(_)) | None => return Ok(()),
+                Some(Err(_)) | None => return Ok(None),
             };
             match request.kind {
                 Kind::Datagram => {
-                    if self.deliver(&peer, &request, &mut stream).await? {
-                        stranger = None;
+                    if self.deliver(peer, &request, stream).await? {
+                        *stranger = None;
                     }
                 }
                 Kind::Connect | Kind::Probe | Kind::Published | Kind::Tunnel => {
-                    match self.judge(&peer, &request).await {
+                    match self.judge(peer, &request).await {
                         Ok(destination) if request.kind == Kind::Tunnel => {
-                            drop(stranger);
-                            return Ok(self.serve_tunnel(destination, &mut stream).await?);
+                            *stranger = None;
+                            Box::pin(self.serve_tunnel(destination, stream)).await?;
+                            return Ok(None);
                         }
                         Ok(destination) => {
-                            stranger = None;
-                            self.answer(&request, destination, &mut stream).await?;
+                            *stranger = None;
+                            if let Some(socket) = answer(&request, destination, stream).await? {
+                                return Ok(Some(socket));
+                            }
                         }
                         Err(denied) => {
                             tracing::debug!(peer, ?request, %denied, "connection denied");
@@ -189,13 +223,13 @@ impl Inbound {
                                 Kind::Published | Kind::Tunnel => Answer::Refused,
                                 _ => Answer::Denied,
                             };
-                            answer.write(&mut stream).await?;
+                            answer.write(stream).await?;
                         }
                     }
                 }
             }
             if stranger.is_some() {
-                return Ok(());
+                return Ok(None);
             }
         }
     }
@@ -251,32 +285,26 @@ impl Inbound {
             .run_until_cancelled(crate::tunnel::deliver(stream, task));
         Ok(served.await.unwrap_or(Ok(()))?)
     }
+}
 
-    /// Serves a request that is allowed. The link is free afterwards.
-    async fn answer(
-        &self,
-        request: &Request,
-        destination: SocketAddr,
-        stream: &mut Stream,
-    ) -> Result<(), WireError> {
-        if request.kind == Kind::Probe {
-            let probed = socket::probe(destination).await;
-            let answer = probed.map_or_else(Answer::from, |()| Answer::Connected);
-            return answer.write(stream).await;
-        }
+/// Answers a request that is allowed. Returns the connection to carry, if there is one.
+async fn answer(
+    request: &Request,
+    destination: SocketAddr,
+    stream: &mut Stream,
+) -> Result<Option<TcpStream>, WireError> {
+    let connected = if request.kind == Kind::Probe {
+        socket::probe(destination).await.map(|()| None)
+    } else {
         let source = (request.kind == Kind::Connect).then_some(request.source.address);
-        let mut socket = match socket::connect(source, destination).await {
-            Ok(socket) => socket,
-            Err(failure) => return Answer::from(failure).write(stream).await,
-        };
-        Answer::Connected.write(stream).await?;
-        let ended = carry(&mut socket, stream, |_, _| {}).await;
-        if !matches!(ended, Ok(Ended::Closed)) {
-            socket::reset(socket);
-        }
-        ended?;
-        Ok(())
-    }
+        socket::connect(source, destination).await.map(Some)
+    };
+    let (answer, socket) = match connected {
+        Ok(socket) => (Answer::Connected, socket),
+        Err(failure) => (Answer::from(failure), None),
+    };
+    answer.write(stream).await?;
+    Ok(socket)
 }
 
 /// Judges a request by a table. Returns where to connect to.
@@ -300,6 +328,15 @@ mod tests {
     use crate::link::Links;
     use crate::resolver::Resolver;
     use crate::table::{Peer, Table};
+
+    #[test]
+    fn an_idle_connection_has_a_small_task() {
+        fn size<F>(_: fn(&'static Inbound, TcpStream) -> F) -> usize {
+            size_of::<F>()
+        }
+        let size = size(|inbound, socket| inbound.serve(socket, None, None));
+        assert!(size <= 512, "{size}");
+    }
 
     #[test]
     fn each_node_has_handshakes_of_its_own() {

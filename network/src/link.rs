@@ -3,6 +3,8 @@
 //! A new connection over an idle link costs one round trip between the hosts and no handshake.
 
 mod queue;
+mod socket;
+mod stream;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -19,10 +21,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::{TlsConnector, TlsStream};
 
 use self::queue::Queue;
-use crate::buffer::ReadAhead;
+use self::socket::Watched;
+pub(crate) use self::stream::Stream;
 use crate::table;
 use crate::watchdog::Watchdog;
 use crate::wire::{Answer, GREETING, Request, WireError};
@@ -52,13 +54,6 @@ pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How many bytes TLS encrypts before it writes them with one system call. With more, the allocator returns
-/// the memory of the records to the kernel after each write, and the page faults cost more than is saved.
-const MAX_WRITE: usize = 128 * 1024;
-
-/// A TLS connection between two relays.
-pub(crate) type Stream = TlsStream<ReadAhead>;
 
 /// Why a request got no answer.
 #[derive(Debug, thiserror::Error)]
@@ -296,7 +291,7 @@ impl Peer {
         self.with_idle(|idle| {
             while let Some((stream, _)) = idle.pop_back() {
                 // A link that is not in use receives nothing but its end.
-                if stream.get_ref().0.is_silent() {
+                if stream.is_silent() {
                     return Some(stream);
                 }
             }
@@ -319,9 +314,7 @@ impl Peer {
             let socket = TcpStream::connect(self.address).await?;
             let socket = prepare(socket, PATIENCE)?;
             let name = ServerName::try_from(self.node.clone()).map_err(io::Error::other)?;
-            let connector = TlsConnector::from(Arc::clone(&self.tls));
-            let stream = connector.connect(name, socket).await?;
-            let mut stream = Box::new(established(stream));
+            let mut stream = Stream::connect(Arc::clone(&self.tls), name, socket).await?;
             match stream.read_u8().await? {
                 GREETING => {
                     self.answers.fetch_add(1, Ordering::Relaxed);
@@ -363,18 +356,8 @@ impl Peer {
     }
 }
 
-/// Makes a link of a connection whose handshake is complete.
-pub(crate) fn established(stream: impl Into<Stream>) -> Stream {
-    let mut stream = stream.into();
-    match &mut stream {
-        Stream::Client(client) => client.get_mut().1.set_buffer_limit(Some(MAX_WRITE)),
-        Stream::Server(server) => server.get_mut().1.set_buffer_limit(Some(MAX_WRITE)),
-    }
-    stream
-}
-
 /// Prepares a new connection between two relays. It fails once the other host has not answered for `patience`.
-pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<ReadAhead> {
+pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<Watched> {
     socket.set_nodelay(true)?;
     let probing = patience.saturating_sub(KEEPALIVE_AFTER);
     let keepalive = TcpKeepalive::new()
@@ -382,7 +365,7 @@ pub(crate) fn prepare(socket: TcpStream, patience: Duration) -> io::Result<ReadA
         .with_interval(KEEPALIVE_INTERVAL)
         .with_retries(probing.div_duration_f32(KEEPALIVE_INTERVAL) as u32 + 1);
     SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
-    Ok(ReadAhead::new(socket, Watchdog::new(patience)))
+    Ok(Watched::new(socket, Watchdog::new(patience)))
 }
 
 #[cfg(test)]

@@ -4,13 +4,15 @@ mod activity;
 mod peers;
 mod published;
 
+use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::os::fd::AsFd as _;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use swarmlet_lb::choice::{Chooser, Failure, Lease, Probe};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::TaskTracker;
 
 use crate::carry::{Ended, carry, forward};
@@ -34,6 +36,14 @@ pub(crate) struct Outbound {
     /// Limits the number of connections, so that published ports keep their descriptors.
     room: Arc<Semaphore>,
     max_connections: usize,
+}
+
+/// A client whose task has accepted the connection.
+struct Connected {
+    client: TcpStream,
+    path: Path,
+    /// Only if the task was chosen by the service's policy.
+    lease: Option<Lease>,
 }
 
 /// A connection to a task.
@@ -74,84 +84,59 @@ impl Outbound {
         // The semaphore is never closed.
         while let Ok(permit) = Arc::clone(&self.room).acquire_owned().await {
             let (client, source) = socket::accept(&listener).await;
-            let outbound = Arc::clone(&self);
-            connections.spawn(async move {
-                outbound.serve(client, source).await;
-                drop(permit);
-            });
+            let connecting = Box::pin(Arc::clone(&self).open(client, source));
+            connections.spawn(serve(connecting, permit));
         }
     }
 
-    async fn serve(self: Arc<Self>, client: TcpStream, source: SocketAddr) {
+    /// Connects a client to its task. Returns `None` if the client was refused, or has asked the resolver.
+    async fn open(self: Arc<Self>, client: TcpStream, source: SocketAddr) -> Option<Connected> {
         // The kernel steers IPv4 only, and a connected socket has an address.
         let (SocketAddr::V4(source), Ok(SocketAddr::V4(destination))) =
             (source, client.local_addr())
         else {
-            return socket::reset(client);
+            socket::reset(client);
+            return None;
         };
         let judged = judge::outgoing(&self.tables.current(), source, destination);
         let (source, target) = match judged {
             Ok(judged) => judged,
             Err(denied) => {
                 tracing::debug!(%source, %destination, %denied, "connection denied");
-                return socket::reset(client);
+                socket::reset(client);
+                return None;
             }
         };
-        if socket::prepare(&client).is_err() {
-            // The client has gone already.
-            return;
-        }
-        match target {
-            Target::Service(address) => self.serve_service(client, &source, address).await,
-            Target::Task { node, end } => match self.connect_remote(&source, &node, end).await {
-                Ok(link) => {
-                    carry_remote(client, link, |_, _| {}).await;
+        // Fails if the client has gone already.
+        socket::prepare(&client).ok()?;
+        let found = match target {
+            Target::Service(to) => match self.connect_peer(&source, to).await {
+                Some(path) => Some((path, None)),
+                None => {
+                    let chosen = self.connect_service(&client, &source, to).await;
+                    chosen.map(|(path, lease)| (path, Some(lease)))
                 }
-                Err(_) => socket::reset(client),
             },
+            Target::Task { node, end } => {
+                let link = self.connect_remote(&source, &node, end).await;
+                link.ok().map(|link| (Path::Remote(link), None))
+            }
             Target::Resolver => {
                 if let Err(error) = self.resolver.serve(client, *source.address.ip()).await {
                     tracing::debug!(?source, %error, "a connection with queries has ended");
                 }
-            }
-        }
-    }
-
-    async fn serve_service(self: &Arc<Self>, client: TcpStream, source: &End, to: SocketAddrV4) {
-        match self.connect_peer(source, to).await {
-            Some(Path::Local(server)) => {
-                carry_local(client, server, |_, _| {}).await;
-                return;
-            }
-            Some(Path::Remote(link)) => {
-                carry_remote(client, link, |_, _| {}).await;
-                return;
-            }
-            None => {}
-        }
-        let Some((path, lease)) = self.connect_service(&client, source, to).await else {
-            return socket::reset(client);
-        };
-        let activity = Activity::new(|usage| lease.set_usage(usage));
-        let moved = |sent, received| {
-            lease.count_moved(sent as u64, received as u64);
-            activity.note(received);
-        };
-        let carried = async {
-            match path {
-                Path::Local(server) => carry_local(client, server, moved).await,
-                Path::Remote(link) => carry_remote(client, link, moved).await,
+                return None;
             }
         };
-        tokio::select! {
-            biased;
-            was_reset = carried => {
-                if was_reset {
-                    lease.count_reset();
-                }
-            }
-            never = activity.watch() => match never {},
-        }
+        let Some((path, lease)) = found else {
+            socket::reset(client);
+            return None;
+        };
+        Some(Connected {
+            client,
+            path,
+            lease,
+        })
     }
 
     /// Connects a starting client to a starting task, if it would otherwise wait for that task's health.
@@ -310,37 +295,90 @@ fn find<'a>(
     }
 }
 
-/// Returns whether the server has reset the connection. A client that has done so has no peer any more.
-async fn carry_local(
-    mut client: TcpStream,
-    mut server: TcpStream,
-    moved: impl FnMut(usize, usize),
-) -> bool {
-    if forward(&mut client, &mut server, moved).await.is_ok() {
-        return false;
+/// The task of a connection. It keeps this future for as long as the connection lasts, so `connecting` is boxed.
+async fn serve(
+    connecting: Pin<Box<impl Future<Output = Option<Connected>>>>,
+    _permit: OwnedSemaphorePermit,
+) {
+    let Some(mut connected) = connecting.await else {
+        return;
+    };
+    let outcome = {
+        let lease = connected.lease.as_ref();
+        let activity = Activity::new(move |usage| {
+            if let Some(lease) = lease {
+                lease.set_usage(usage);
+            }
+        });
+        let activity = &activity;
+        let moved = move |sent, received| {
+            if let Some(lease) = lease {
+                lease.count_moved(sent as u64, received as u64);
+                activity.note(received);
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = connected.path.carry(&mut connected.client, moved) => outcome,
+            never = activity.watch() => match never {},
+        }
+    };
+    // The sockets are closed before the lease ends.
+    if connected.path.end(connected.client, outcome)
+        && let Some(lease) = &connected.lease
+    {
+        lease.count_reset();
     }
-    let is_connected = client.peer_addr().is_ok();
-    socket::reset(client);
-    socket::reset(server);
-    is_connected
 }
 
-/// Returns the same as [`carry_local`].
-async fn carry_remote(
-    mut client: TcpStream,
-    mut link: Link,
-    moved: impl FnMut(usize, usize),
-) -> bool {
-    match carry(&mut client, &mut *link.stream, moved).await {
-        Ok(Ended::Closed) => link.give_back(),
-        Ok(Ended::Reset) => {
-            let is_connected = client.peer_addr().is_ok();
-            socket::reset(client);
-            link.give_back();
-            return is_connected;
+impl Path {
+    /// Carries a connection until it ends. An error means that the link has failed.
+    async fn carry(
+        &mut self,
+        client: &mut TcpStream,
+        moved: impl FnMut(usize, usize),
+    ) -> io::Result<Ended> {
+        match self {
+            Self::Local(server) => {
+                let forwarded = forward(client, server, moved).await;
+                Ok(forwarded.map_or(Ended::Reset, |()| Ended::Closed))
+            }
+            Self::Remote(link) => carry(client, &mut *link.stream, moved).await,
         }
-        // The link is closed, which the other relay takes for a reset as well.
-        Err(_) => socket::reset(client),
     }
-    false
+
+    /// Passes on the outcome of [`Path::carry`]. Returns whether the server has reset the connection. A client that
+    /// has done so has no peer any more.
+    fn end(self, client: TcpStream, outcome: io::Result<Ended>) -> bool {
+        let is_closed = matches!(outcome, Ok(Ended::Closed));
+        let was_reset = matches!(outcome, Ok(Ended::Reset)) && client.peer_addr().is_ok();
+        if !is_closed {
+            socket::reset(client);
+        }
+        match self {
+            Self::Local(server) if !is_closed => socket::reset(server),
+            Self::Remote(link) if outcome.is_ok() => link.give_back(),
+            // The other relay takes a closed link for a reset.
+            Self::Local(_) | Self::Remote(_) => {}
+        }
+        was_reset
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_connection_has_a_small_task() {
+        fn size<F>(
+            _: fn(Arc<Outbound>, TcpStream, SocketAddr, OwnedSemaphorePermit) -> F,
+        ) -> usize {
+            size_of::<F>()
+        }
+        let size = size(|outbound, client, source, permit| {
+            serve(Box::pin(outbound.open(client, source)), permit)
+        });
+        assert!(size <= 896, "{size}");
+    }
 }

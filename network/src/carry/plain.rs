@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::turn::{Quota, Turns, in_turns};
 use crate::buffer::{Buffer, Size};
 
 /// Carries a connection until both directions have ended. `moved` is told how many bytes went
@@ -16,21 +17,44 @@ use crate::buffer::{Buffer, Size};
 /// # Errors
 ///
 /// One side has reset the connection: both sockets must be reset.
-pub(crate) async fn forward(
-    client: &mut TcpStream,
-    server: &mut TcpStream,
-    mut moved: impl FnMut(usize, usize),
-) -> io::Result<()> {
-    let (mut out, mut back) = (Direction::default(), Direction::default());
-    std::future::poll_fn(|cx| {
-        let sent = out.poll(cx, client, server, |len| moved(len, 0))?;
-        let received = back.poll(cx, server, client, |len| moved(0, len))?;
+pub(crate) fn forward<'a>(
+    client: &'a mut TcpStream,
+    server: &'a mut TcpStream,
+    moved: impl FnMut(usize, usize),
+) -> impl Future<Output = io::Result<()>> {
+    in_turns(Forwarder {
+        client,
+        server,
+        moved,
+        out: Direction::default(),
+        back: Direction::default(),
+    })
+}
+
+struct Forwarder<'a, M> {
+    client: &'a mut TcpStream,
+    server: &'a mut TcpStream,
+    moved: M,
+    out: Direction,
+    back: Direction,
+}
+
+impl<M: FnMut(usize, usize)> Turns for Forwarder<'_, M> {
+    type Output = io::Result<()>;
+
+    fn quotas(&mut self) -> [&mut Quota; 2] {
+        [&mut self.out.quota, &mut self.back.quota]
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let (client, server, moved) = (&mut *self.client, &mut *self.server, &mut self.moved);
+        let sent = self.out.poll(cx, client, server, |len| moved(len, 0))?;
+        let received = self.back.poll(cx, server, client, |len| moved(0, len))?;
         if sent.is_ready() && received.is_ready() {
             return Poll::Ready(Ok(()));
         }
         Poll::Pending
-    })
-    .await
+    }
 }
 
 #[derive(Default)]
@@ -38,6 +62,7 @@ struct Direction {
     /// Bytes that the receiver has not taken yet.
     pending: Option<(Buffer, Range<usize>)>,
     size: Size,
+    quota: Quota,
     must_shut_down: bool,
     has_ended: bool,
 }
@@ -71,6 +96,7 @@ impl Direction {
             if self.has_ended {
                 return Poll::Ready(Ok(()));
             }
+            ready!(self.quota.poll());
             ready!(from.poll_read_ready(cx))?;
             let mut buffer = Buffer::take(self.size);
             let mut free = ReadBuf::new(&mut buffer);
@@ -81,6 +107,7 @@ impl Direction {
                 self.must_shut_down = true;
             } else {
                 self.size = Size::after(len);
+                self.quota.note(len);
                 self.pending = Some((buffer, 0..len));
             }
         }

@@ -2,22 +2,15 @@
 
 use socket2::SockFilter;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpListener;
 
+use super::stream::tests::pair;
 use super::*;
 
 const SHORT: Duration = Duration::from_millis(300);
 
-async fn pair() -> (ReadAhead, TcpStream) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let near = TcpStream::connect(listener.local_addr().unwrap()).await;
-    let (far, _) = listener.accept().await.unwrap();
-    (prepare(near.unwrap(), SHORT).unwrap(), far)
-}
-
 #[tokio::test]
 async fn a_link_outlives_a_reader_that_pauses() {
-    let (mut near, _far) = pair().await;
+    let (mut near, _far) = pair(SHORT).await;
     // More than the kernel's buffers hold.
     let bytes = vec![0; 256 << 20];
     let written = timeout(6 * SHORT, near.write_all(&bytes)).await;
@@ -26,10 +19,11 @@ async fn a_link_outlives_a_reader_that_pauses() {
 
 #[tokio::test]
 async fn a_link_ends_if_its_bytes_are_not_acknowledged() {
-    let (mut near, far) = pair().await;
+    let (mut near, far) = pair(SHORT).await;
     // The instruction `ret 0` drops each packet.
     let drop_all = [SockFilter::new(0x06, 0, 0, 0)];
-    SockRef::from(&far).attach_filter(&drop_all).unwrap();
+    let far = SockRef::from(far.socket());
+    far.attach_filter(&drop_all).unwrap();
     near.write_u8(7).await.unwrap();
     // In a separate task, which the time limit does not wake.
     let read = tokio::spawn(async move { near.read_u8().await });

@@ -83,7 +83,7 @@ async fn write(
     bytes: &[u8],
 ) -> Result<Box<Stream>, LinkError> {
     // The other relay may have closed it since the last datagram.
-    let link = link.filter(|link| link.get_ref().0.is_silent());
+    let link = link.filter(|link| link.is_silent());
     let mut link = match link {
         Some(link) => link,
         None => open(peer).await?,
@@ -103,7 +103,7 @@ async fn open(peer: &Peer) -> Result<Box<Stream>, LinkError> {
         Some(link) => link,
         None => peer.dial().await?,
     };
-    SockRef::from(link.get_ref().0.socket())
+    SockRef::from(link.socket())
         .set_tcp_user_timeout(Some(PATIENCE))
         .map_err(|error| peer.failed(WireError::Io(error)))?;
     Ok(link)

@@ -30,7 +30,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{Outbound, accepted, ask, carry_remote};
+use super::{Outbound, Path, accepted, ask};
 use crate::judge::End;
 use crate::link::{Link, Links};
 use crate::socket::Pairs;
@@ -87,16 +87,20 @@ impl Published {
         task_port: u16,
         mut reply: oneshot::Sender<Result<OwnedFd, Failure>>,
     ) {
+        // Boxed, so that the task does not keep its memory for as long as the connection lasts.
+        let connecting = Box::pin(self.connect(&node, task, task_port));
         let connected = tokio::select! {
-            connected = self.connect(&node, task, task_port) => connected,
+            connected = connecting => connected,
             // Others can have its turn.
             () = reply.closed() => return,
         };
         match connected {
-            Ok(accepted) => {
+            Ok(mut accepted) => {
                 // If the balancer has just given up, dropping the link resets the connection of the task.
                 if reply.send(Ok(accepted.near)).is_ok() {
-                    carry_remote(accepted.far, accepted.link, |_, _| {}).await;
+                    let mut path = Path::Remote(accepted.link);
+                    let outcome = path.carry(&mut accepted.far, |_, _| {}).await;
+                    path.end(accepted.far, outcome);
                 }
             }
             // The balancer may have given up.

@@ -1,0 +1,80 @@
+//! The socket below the TLS of a link.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::buffer::{Backlog, Size};
+use crate::watchdog::Watchdog;
+
+/// Fails once the other host is lost.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    socket: TcpStream,
+    watchdog: Watchdog,
+    /// For the next read.
+    size: Size,
+}
+
+impl Watched {
+    pub(super) fn new(socket: TcpStream, watchdog: Watchdog) -> Self {
+        Self {
+            socket,
+            watchdog,
+            size: Size::default(),
+        }
+    }
+
+    pub(super) fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+
+    /// Whether there is nothing to read, not even the end.
+    pub(super) fn is_silent(&self) -> bool {
+        let next = self.socket.try_read(&mut [0]);
+        matches!(next, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// Appends received bytes, and returns their number: 0 at the end.
+    pub(super) fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        received: &mut Backlog,
+    ) -> Poll<io::Result<usize>> {
+        self.watchdog.check(&self.socket, cx)?;
+        ready!(self.socket.poll_read_ready(cx))?;
+        let least = self.size.bytes().saturating_sub(received.len());
+        let mut read = Poll::Pending;
+        let len = received.append(least.max(Size::Small.bytes()), |room| {
+            let mut room = ReadBuf::new(room);
+            read = Pin::new(&mut self.socket).poll_read(cx, &mut room);
+            room.filled().len()
+        })?;
+        ready!(read)?;
+        self.size = Size::after(len);
+        Poll::Ready(Ok(len))
+    }
+
+    /// Sends all bytes.
+    pub(super) fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        unsent: &mut Backlog,
+    ) -> Poll<io::Result<()>> {
+        while !unsent.is_empty() {
+            self.watchdog.before_write(&self.socket, cx)?;
+            match ready!(Pin::new(&mut self.socket).poll_write(cx, unsent))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => unsent.consume(written),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    pub(super) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
