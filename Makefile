@@ -231,7 +231,10 @@ faults-doc: test-build ## Writes target/faults.md from the measurements of the l
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
 
 .PHONY: test-machines test-verifiers
-# One test at a time, because an emulated processor is slow. TESTS=NAME chooses some.
+# A test takes half a minute on an emulated processor. These depend most on the kernel; `TESTS=::` runs all.
+TESTS = data_and_the_clients_address data_arrives_without_offloads both_ends_learn_a_small_mtu a_padded_rst \
+	all_targets_refuse a_deleted_container a_connection_of_the_relay a_draining_target \
+	work_without_the_daemon remove_leaves_nothing
 test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 13, in virtual machines (as root; not in CI).
 	$(TEST) --config 'target.$(TRIPLE).runner = ["$(CURDIR)/integration-tests/on-kernels"]' --test packets -- --test-threads=1 $(TESTS)
 
