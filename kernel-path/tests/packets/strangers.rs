@@ -89,12 +89,20 @@ fn duplicated_syns_eject_no_target() {
     in_world(|world| {
         let way = Way::Published;
         world.serve([way.front(&[A2, B1])]);
-        let sender = Sender::on(STRANGER);
-        for port in 5000..5010 {
-            let syn = Segment::syn(SocketAddrV4::new(NOWHERE, port), way.address());
-            (0..3).for_each(|_| sender.send(&syn));
+        // Without a delay on the wire, an answer would always be faster than the duplicate.
+        for target in [A2, B1] {
+            target.filter("input", "ip saddr 10.77.0.0/16 drop");
         }
-        STRANGER.connect(way.address());
+        let arrivals = [A2, B1].map(Capture::on);
+        let sender = Sender::on(STRANGER);
+        for port in [5000, 5001] {
+            let syn = Segment::syn(SocketAddrV4::new(NOWHERE, port), way.address());
+            (0..2).for_each(|_| sender.send(&syn));
+        }
+        for mut arrivals in arrivals {
+            let [first, second] = [(); 2].map(|()| arrivals.find(|seen| seen.flags == SYN));
+            assert_eq!(first.from, second.from);
+        }
         assert_eq!(
             [A2, B1].map(|to| world.host1.target(way, to).failed),
             [0, 0]
