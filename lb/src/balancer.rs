@@ -485,6 +485,7 @@ impl Balancer {
                 .collect(),
             removed,
             extension: None,
+            kernel_path: None,
         }
     }
 }

@@ -131,6 +131,8 @@ pub use event::Event;
 pub use extension::{Connecting, Extension};
 #[cfg(target_os = "linux")]
 pub use run::{Config, Error, run, run_with};
+#[cfg(target_os = "linux")]
+pub use select::turns;
 pub use settings::{Settings, SilenceLimits};
 pub use sources::SourceLimits;
 #[cfg(target_os = "linux")]

@@ -5,6 +5,7 @@
 //! both, so that a series has the same name in both places.
 
 mod balancers;
+mod kernel_path;
 
 use std::{fmt, sync::atomic::AtomicU64};
 

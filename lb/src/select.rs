@@ -15,8 +15,10 @@
 
 mod local;
 mod spread;
+mod turns;
 
 pub(crate) use self::spread::hash;
+pub use self::turns::turns;
 use crate::table::EndpointState;
 
 /// Identifies an endpoint in this process; never reused.

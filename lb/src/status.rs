@@ -1,5 +1,6 @@
 //! The balancer's reports: acknowledgements and status.
 
+mod kernel_path;
 mod route;
 
 use std::net::SocketAddr;
@@ -7,6 +8,9 @@ use std::os::unix::fs::MetadataExt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::kernel_path::{
+    Forwarding, KernelEndpoint, KernelListener, KernelNetwork, KernelPathStatus, KernelTotals, Path,
+};
 pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
     settings::InForce,
@@ -89,6 +93,9 @@ pub struct Status {
     /// What the process's extension reports; `None` if there is no extension.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extension: Option<serde_json::Value>,
+    /// Added by the daemon of a node that uses the kernel path. The balancer knows nothing of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kernel_path: Option<KernelPathStatus>,
 }
 
 /// The part of the status that is needed after each change, for any number of ports.
@@ -249,6 +256,16 @@ pub struct Traffic {
     pub bytes_to_endpoint: u64,
     /// Bytes forwarded from endpoints to clients.
     pub bytes_to_client: u64,
+}
+
+impl std::ops::AddAssign for Traffic {
+    fn add_assign(&mut self, other: Self) {
+        self.active += other.active;
+        self.connections += other.connections;
+        self.connect_failures += other.connect_failures;
+        self.bytes_to_endpoint += other.bytes_to_endpoint;
+        self.bytes_to_client += other.bytes_to_client;
+    }
 }
 
 /// An endpoint that gets no more connections.

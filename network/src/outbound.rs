@@ -25,6 +25,7 @@ use crate::table::{ALL_PORTS, Task};
 use crate::tables::Tables;
 use crate::wire::{Answer, Kind, Request};
 use activity::Activity;
+pub use activity::SILENCE;
 pub(crate) use published::Published;
 
 /// Takes the connections of containers.

@@ -30,6 +30,7 @@ use crate::datagrams::Datagrams;
 use crate::inbound::Inbound;
 use crate::index::Index;
 use crate::link::Links;
+pub use crate::outbound::SILENCE;
 use crate::outbound::{Outbound, Published};
 use crate::refusals::Refusals;
 use crate::resolver::Resolver;
@@ -458,29 +459,31 @@ impl Owner {
     }
 }
 
-/// What the balancer's code needs to choose tasks: an entry for each open port of a service.
 fn listeners(table: &Table) -> Vec<Listener> {
     let all = table.networks.iter().flat_map(|network| &network.services);
-    let with_address = all.filter_map(|service| Some((service, service.address?)));
-    with_address
-        .flat_map(|(service, address)| {
-            service.ports.iter().map(move |&port| Listener {
-                listen: ListenAddress {
-                    ip: Some(address.into()),
-                    ..port.into()
-                },
-                service: service.name.clone(),
-                policy: service.policy,
-                prefer_local: service.prefer_local,
-                // The daemon closes the port if no task is expected.
-                expects_endpoint: true,
-                accept_proxy: Vec::new(),
-                endpoints: endpoints(service, &table.node, port),
-                tls: None,
-                route: None,
-            })
-        })
+    all.flat_map(|service| listeners_of(service, &table.node))
         .collect()
+}
+
+/// What the balancer's code on this node needs to choose tasks: an entry for each open port of the service's address.
+pub fn listeners_of(service: &table::Service, node: &str) -> impl Iterator<Item = Listener> {
+    service.ports.iter().filter_map(move |&port| {
+        Some(Listener {
+            listen: ListenAddress {
+                ip: Some(service.address?.into()),
+                ..port.into()
+            },
+            service: service.name.clone(),
+            policy: service.policy,
+            prefer_local: service.prefer_local,
+            // The daemon closes the port if no task is expected.
+            expects_endpoint: true,
+            accept_proxy: Vec::new(),
+            endpoints: endpoints(service, node, port),
+            tls: None,
+            route: None,
+        })
+    })
 }
 
 fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {

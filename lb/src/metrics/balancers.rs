@@ -20,7 +20,7 @@ use crate::table::Protocol;
 
 /// Maximum number of endpoints with their own series. Each has eight series, a total that a
 /// scrape handles easily.
-const MAX_ENDPOINTS: usize = 1_000;
+pub(super) const MAX_ENDPOINTS: usize = 1_000;
 
 /// The conditions of an endpoint, with their labels.
 const CONDITIONS: [(&str, EndpointCondition); 3] = [
@@ -204,7 +204,7 @@ impl Page {
     }
 
     /// Adds the series that ports and endpoints have in common.
-    fn traffic(&mut self, prefix: &str, all: &[(Labels, Traffic)]) {
+    pub(super) fn traffic(&mut self, prefix: &str, all: &[(Labels, Traffic)]) {
         let of = |value: fn(&Traffic) -> u64| -> Vec<(Labels, u64)> {
             let values = all.iter();
             values.map(|(l, t)| (l.clone(), value(t))).collect()
@@ -377,6 +377,7 @@ mod tests {
             }],
             removed: Vec::new(),
             extension: None,
+            kernel_path: None,
         }
     }
 

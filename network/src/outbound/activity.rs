@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// The silence after which a connection is idle. A task may pause within an answer, or send something else first, such
 /// as the tickets of TLS. Half of the default drain timeout.
-const SILENCE: Duration = Duration::from_secs(5);
+pub const SILENCE: Duration = Duration::from_secs(5);
 
 /// The activity of one connection.
 pub(super) struct Activity<F> {
