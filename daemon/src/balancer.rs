@@ -60,11 +60,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use swarmlet_agent::network::{HostNetwork, NoNetwork};
 use swarmlet_agent::{Alarm, Duty, RoutedTable, SinkError, SinkReport, TableSink};
-use swarmlet_lb::status::{PortError, Status};
+use swarmlet_lb::status::{KernelPathStatus, PortError, Status};
 use swarmlet_proto::identity::Identity;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::network::{ContainerNetwork, HostKernel, NO_TABLE};
+use crate::kernel_path::Forwarder;
+use crate::network::{self, ContainerNetwork, HostKernel, NO_TABLE};
 use listener_cache::ListenerCache;
 use owner::Owner;
 pub(crate) use process::Launch;
@@ -83,6 +84,7 @@ pub(crate) struct Balancer {
     pid: Arc<AtomicU32>,
     /// Its relay runs in the balancer's process. Otherwise the reason why there is none.
     network: Result<Arc<ContainerNetwork>, String>,
+    kernel_path: Arc<Forwarder>,
 }
 
 /// Whether the balancer forwards.
@@ -124,8 +126,13 @@ impl Balancer {
         let (generations_out, generations) = watch::channel(Vec::new());
         let (published_out, published) = watch::channel(None);
         let port = launch.relay.map_or(0, |listen| listen.port());
+        let kernel_path = match &kernel {
+            Ok(_) => Forwarder::start(network::engine_routes),
+            Err(problem) => Forwarder::unsupported(problem),
+        };
         let network = kernel.map(|kernel| {
-            let network = ContainerNetwork::start(kernel, port, generations, published);
+            let forwarder = kernel_path.clone();
+            let network = ContainerNetwork::start(kernel, port, generations, published, forwarder);
             Arc::new(network)
         });
         let relayed = match &network {
@@ -147,6 +154,8 @@ impl Balancer {
             generations: generations_out,
             published: published_out,
             relayed,
+            forwarded: kernel_path.progress(),
+            kernel_path: kernel_path.clone(),
             reports: reports_out,
             condition: condition_out,
             without_unit: Alarm::new(Duty::BalancerUnit),
@@ -159,6 +168,7 @@ impl Balancer {
             condition,
             pid,
             network,
+            kernel_path: Arc::new(kernel_path),
         }
     }
 
@@ -208,6 +218,21 @@ impl Balancer {
         statuses.await.unwrap_or_default()
     }
 
+    /// The same, with the kernel path and its connections in the status of the listening process.
+    pub(crate) async fn status(&self) -> Vec<Status> {
+        let (mut generations, ()) = tokio::join!(self.generations(), self.kernel_path.count());
+        if let (Some(listening), Some(kernel_path)) = (generations.first_mut(), self.kernel_path())
+        {
+            listening.include(kernel_path);
+        }
+        generations
+    }
+
+    /// The status of the kernel path at its last count; `None` if it is neither chosen nor loaded.
+    pub(crate) fn kernel_path(&self) -> Option<KernelPathStatus> {
+        self.kernel_path.status()
+    }
+
     /// Replaces the process with a new one. The old one has `patience` to finish its
     /// connections; `None` sets no limit.
     ///
@@ -222,8 +247,9 @@ impl Balancer {
     }
 
     /// Stops the balancer's process and the task behind this handle, and removes the container
-    /// network from the kernel.
+    /// network and the kernel path from the kernel.
     pub(crate) async fn stop(&self) {
+        self.kernel_path.remove().await;
         let (answer, stopped) = oneshot::channel();
         if self.requests.send(Request::Stop(answer)).await.is_ok() {
             // If the task is gone, there is nothing to stop.
@@ -240,9 +266,16 @@ impl TableSink for Balancer {
         Box::pin(async move {
             let gone = || SinkError("the daemon is shutting down".to_owned());
             let (answer, applied) = oneshot::channel();
+            // The kernel path follows the managers even while no balancer runs.
+            if table.is_confirmed {
+                self.kernel_path.set_ports(translate::kernel_ports(&table));
+            }
             let request = Request::Apply(table, answer);
             self.requests.send(request).await.map_err(|_| gone())?;
-            applied.await.map_err(|_| gone())?
+            let applied = applied.await.map_err(|_| gone())?;
+            // The engine may give the address of a container that has left this table to the next one.
+            self.kernel_path.settle().await;
+            applied
         })
     }
 

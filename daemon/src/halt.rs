@@ -70,7 +70,7 @@ impl fmt::Display for Halted {
 }
 
 /// Stops the daemon of a data directory, then its balancer and its tasks, and removes the container
-/// network from the kernel.
+/// network and the kernel path from the kernel.
 ///
 /// # Errors
 /// Something could not be stopped. Everything else has been stopped.

@@ -20,6 +20,7 @@ mod gate;
 pub mod halt;
 mod health;
 mod http;
+mod kernel_path;
 mod layout;
 mod local_balancer;
 mod local_service;
@@ -45,6 +46,7 @@ mod view;
 
 pub use advertise::{advertise, is_own};
 pub use daemon::{ACTIVE, Mode};
+pub use kernel_path::has_kernel_path;
 pub use layout::{DEFAULT_DATA_DIR, Layout};
 pub use network::supports_networks;
 pub use record::{Leaving, NodeRecord, StoredRuntime, StoredSettings};

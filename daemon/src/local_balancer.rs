@@ -33,7 +33,7 @@ impl LocalBalancer for LocalBalancerService {
         &self,
         _: Request<v1::BalancerStatusRequest>,
     ) -> Result<Response<v1::BalancerStatusResponse>, Status> {
-        let generations = self.balancer()?.generations().await;
+        let generations = self.balancer()?.status().await;
         if generations.is_empty() {
             return Err(Status::unavailable(
                 "the balancer is not running: check its log (lb.log) and the daemon's log",

@@ -47,6 +47,9 @@ pub(crate) async fn page(phase: &Phase) -> Page {
         let mut generations = active.balancer.generations().await;
         hide_private_ports(&mut generations);
         metrics.balancers(&generations);
+        if let Some(kernel_path) = active.balancer.kernel_path() {
+            metrics.kernel_path(&kernel_path);
+        }
     }
     metrics
 }

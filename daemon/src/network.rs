@@ -36,10 +36,12 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::kernel_path::{self, Forwarder, Networks};
 use crate::settings::Settings;
 pub(crate) use host_kernel::HostKernel;
 pub(crate) use relays::Generation;
 use relays::{RelayError, Relays};
+pub(crate) use routes::engine_routes;
 use routes::routes;
 use table::Translator;
 pub(crate) use table::policy;
@@ -111,7 +113,12 @@ pub fn supports_networks(runtime: RuntimeKind, advertise: IpAddr) -> Result<(), 
 pub(crate) async fn prepare(runtime: RuntimeKind, advertise: IpAddr) -> Result<HostKernel, String> {
     supports_networks(runtime, advertise)?;
     vpc::learn().await;
-    HostKernel::new().await.map_err(explain)
+    let kernel = HostKernel::new().await;
+    if !matches!(kernel, Ok(_) | Err(KernelError::Occupied)) {
+        // This node cannot update the plan of an earlier daemon.
+        kernel_path::clear_or_log();
+    }
+    kernel.map_err(explain)
 }
 
 /// Checks that this node can accept connections to its containers, before it belongs to a cluster.
@@ -171,12 +178,16 @@ pub(crate) async fn clear() -> Result<()> {
     if !geteuid().is_root() {
         return Ok(());
     }
-    if kernel::installed(path)?.is_empty() {
+    if kernel::installed(path)?.is_empty() && !kernel_path::has_kernel_path() {
         return Ok(());
     }
     match Kernel::start(path) {
         Err(KernelError::Occupied) => Ok(()),
-        kernel => kernel?.remove().await.map_err(Into::into),
+        kernel => {
+            let cleared = kernel_path::clear();
+            kernel?.remove().await?;
+            Ok(cleared?)
+        }
     }
 }
 
@@ -193,6 +204,7 @@ impl ContainerNetwork {
         relay_port: u16,
         processes: watch::Receiver<Vec<Generation>>,
         published: watch::Receiver<Option<Vec<Published>>>,
+        kernel_path: Forwarder,
     ) -> Self {
         let kernel = Arc::new(kernel);
         let (given_out, given) = watch::channel(Given::default());
@@ -206,6 +218,7 @@ impl ContainerNetwork {
         let owner = Owner {
             kernel: kernel.clone(),
             relay_port,
+            kernel_path,
             translator: Translator::default(),
             relays: Relays::default(),
             table: None,
@@ -298,6 +311,7 @@ impl HostNetwork for ContainerNetwork {
 struct Owner {
     kernel: Arc<HostKernel>,
     relay_port: u16,
+    kernel_path: Forwarder,
     translator: Translator,
     relays: Relays,
     table: Option<Arc<Table>>,
@@ -366,6 +380,13 @@ impl Owner {
                 };
                 if self.table.as_deref() != Some(&table) {
                     self.table = Some(Arc::new(table));
+                }
+                // Before the relays, whose version lets a drain proceed.
+                if let (Some(table), Some(_)) = (&self.table, &networks.table) {
+                    self.kernel_path.set_networks(Networks {
+                        table: table.clone(),
+                        chosen: table::kernel_ranges(networks),
+                    });
                 }
             }
             let problem = match self.update(&running).await {

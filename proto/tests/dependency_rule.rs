@@ -1,5 +1,6 @@
 //! Which crate may know which: core ← proto ← {manager, agent, network} ← daemon ← cli, and
-//! network → {lb, bpf}. Nothing the other way. Within a crate, no folders depend on each other.
+//! network → {lb, bpf}, daemon → kernel-path. Nothing the other way.
+//! Within a crate, no folders depend on each other.
 
 // Everything here is test code, but the lint knows it in `#[test]` functions only.
 #![allow(clippy::unwrap_used)]
@@ -9,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
@@ -29,6 +30,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
     ),
     ("lb", &[]),
     ("bpf", &[]),
+    ("kernel-path", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
     (
         "daemon",
@@ -40,6 +42,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
             "agent",
             "lb",
             "network",
+            "kernel-path",
             "aws",
             "docker-api",
         ],

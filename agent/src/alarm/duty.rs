@@ -19,6 +19,8 @@ pub enum Duty {
     BalancerUpgrade,
     /// Holding duplicates of the balancer's listening sockets.
     BalancerSockets,
+    /// Forwarding in the kernel for the ports and networks that have chosen it.
+    KernelPath,
     /// Renewing the node's certificate.
     Renew,
     /// Serving Docker's API.
@@ -37,6 +39,9 @@ pub enum Duty {
 type Texts = [&'static str; 3];
 
 impl Duty {
+    /// The name of [`Duty::KernelPath`] in impairments.
+    pub const KERNEL_PATH: &str = "kernel-path";
+
     pub(super) fn impairment(self, reason: &str) -> Impairment {
         let [duty, failure, remedy] = self.texts().map(str::to_owned);
         Impairment {
@@ -89,6 +94,12 @@ impl Duty {
                 "balancer-sockets",
                 "cannot hold the balancer's listening sockets, so connections are refused if the balancer dies",
                 "check the daemon's limit of open files, and restart the daemon (systemctl restart swarmlet)",
+            ],
+            Self::KernelPath => [
+                Self::KERNEL_PATH,
+                "cannot use the kernel path, so the proxy or the relay forwards these connections",
+                "run `swarmlet doctor` on the node for the remedy; the kernel path needs TCP port 2373 open between \
+                 the nodes",
             ],
             Self::Renew => [
                 "renew",

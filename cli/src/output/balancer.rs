@@ -1,6 +1,7 @@
 //! `lb status`: the balancer's ports and the state of its endpoints.
 
 mod json;
+mod kernel_path;
 
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use super::{ago, columns};
 use crate::values::shown_duration;
 
 pub(crate) use json::balancers_json;
+#[cfg(target_os = "linux")]
+pub(crate) use kernel_path::kernel_listener;
 
 const HEADERS: [&str; 11] = [
     "PORT",
@@ -31,7 +34,7 @@ const HEADERS: [&str; 11] = [
 ];
 
 /// One line for each process, the listening one first; then the settings of the listening
-/// process; then one line for each of its ports and endpoints.
+/// process; then one line for each of its ports and endpoints; then the kernel path.
 pub(crate) fn balancers(generations: &[Status], now: Timestamp) -> String {
     let mut text: String = generations.iter().map(|one| process(one, now)).collect();
     let Some(current) = generations.first() else {
@@ -62,6 +65,7 @@ pub(crate) fn balancers(generations: &[Status], now: Timestamp) -> String {
         text.push('\n');
         text.push_str(&columns(&HEADERS, &rows));
     }
+    text.extend(current.kernel_path.iter().map(kernel_path::section));
     text
 }
 
@@ -403,6 +407,7 @@ mod tests {
             ],
             removed: vec![removed(80), removed(99)],
             extension: None,
+            kernel_path: None,
         };
         current.listeners[1].listen.ip = Some([127, 0, 0, 1].into());
         let before = Status {

@@ -41,6 +41,8 @@ use crate::args::{Format, ListFlags};
 
 pub(crate) use ago::ago;
 pub(crate) use backup_set::BackupRow;
+#[cfg(target_os = "linux")]
+pub(crate) use balancer::kernel_listener;
 pub(crate) use balancer::{balancers, balancers_json, bytes, short_time};
 pub(crate) use certificate::{CertificateRow, certificate_rows, urls};
 pub(crate) use columns::columns;

@@ -17,6 +17,7 @@ use super::listener_cache::ListenerCache;
 use super::process::{self, Launch};
 use super::retired::{Generations, RETIRE_PATIENCE, Replaced};
 use super::{Condition, Request, outdated, translate};
+use crate::kernel_path::{Forwarder, Progress};
 use crate::network::{Generation, Relayed};
 use crate::pid_file;
 
@@ -42,6 +43,8 @@ pub(super) struct Owner {
     /// The published ports of this node's tasks; `None` before the first table.
     pub(super) published: watch::Sender<Option<Vec<Published>>>,
     pub(super) relayed: watch::Receiver<Relayed>,
+    pub(super) kernel_path: Forwarder,
+    pub(super) forwarded: watch::Receiver<Progress>,
     pub(super) reports: watch::Sender<SinkReport>,
     pub(super) condition: watch::Sender<Condition>,
     pub(super) pid: Arc<AtomicU32>,
@@ -110,7 +113,7 @@ impl Owner {
             }
         }
         self.listeners.update(&link).await;
-        if self.refresh(&mut link).await.is_err() {
+        if self.review(&mut link).await.is_err() {
             return Served::Lost;
         }
         let mut counting = tokio::time::interval(COUNT_EVERY);
@@ -122,6 +125,8 @@ impl Owner {
                 outdated = false;
                 if let Err(error) = self.hand_over(&mut link, RETIRE_PATIENCE).await {
                     self.outdated.raise(error);
+                } else if self.review(&mut link).await.is_err() {
+                    return Served::Lost;
                 }
             }
             let result = tokio::select! {
@@ -131,6 +136,7 @@ impl Owner {
                 },
                 () = self.retired.changed() => self.refresh(&mut link).await,
                 Ok(()) = self.relayed.changed() => self.refresh(&mut link).await,
+                Ok(()) = self.forwarded.changed() => self.refresh(&mut link).await,
                 _ = counting.tick(), if self.has_splits() => self.refresh(&mut link).await,
                 request = queue.recv() => match request {
                     None => return Served::Stopped,
@@ -190,15 +196,19 @@ impl Owner {
                     *known = published;
                     changed
                 });
-                let table = Arc::new(translate::table(&table, self.http_port));
-                let applied = self.apply(link, table).await;
+                let translated = Arc::new(translate::table(&table, self.http_port));
+                let applied = self.apply(link, translated).await;
+                // A table from the disk may be older than the kernel's plan, and only the balancer can tell.
+                if !table.is_confirmed && applied.is_ok() {
+                    self.kernel_path.set_ports(translate::kernel_ports(&table));
+                }
                 let told = match &applied {
                     Ok(()) => Ok(()),
                     Err(error) => Err(SinkError(error.to_string())),
                 };
                 let result = match applied {
                     Err(error) if !error.is_refusal() => Err(error),
-                    Ok(()) | Err(_) => self.refresh(link).await,
+                    Ok(()) | Err(_) => self.review(link).await,
                 };
                 let _ = answer.send(told);
                 result?;
@@ -206,7 +216,7 @@ impl Owner {
             Request::Restart(patience, answer) => {
                 let patience = patience.unwrap_or(RETIRE_PATIENCE);
                 let restarted = self.hand_over(link, patience).await;
-                let result = self.refresh(link).await;
+                let result = self.review(link).await;
                 let _ = answer.send(restarted.map_err(|error| SinkError(format!("{error:#}"))));
                 result?;
             }
@@ -221,6 +231,19 @@ impl Owner {
             Event::PortErrors { .. } | Event::Missed { .. } => self.listeners.update(link).await,
             Event::ShuttingDown => link.note_leaving(),
             _ => {}
+        }
+        match event {
+            Event::Drained { .. } => self.refresh(link).await,
+            _ => self.review(link).await,
+        }
+    }
+
+    /// Tells the kernel path where the balancer listens and which endpoints it has ejected, and publishes the condition.
+    async fn review(&mut self, link: &mut Link) -> Result<(), ClientError> {
+        if !self.kernel_path.has_ports() {
+            self.kernel_path.set_listening(None);
+        } else if !link.is_leaving() {
+            self.kernel_path.set_listening(Some(&link.status().await?));
         }
         self.refresh(link).await
     }
@@ -270,11 +293,12 @@ impl Owner {
         // An earlier summary with a later version would let the task stop under its connections.
         let relayed = self.relayed.borrow_and_update().version;
         let summary = link.summary().await?;
+        let forwarded = self.forwarded.borrow_and_update().clone();
         let errors = summary.port_errors.clone();
         let mut all = vec![summary];
         all.extend(self.retired.summaries());
         self.reports.send_if_modified(|report| {
-            let new = translate::report(&all, relayed);
+            let new = forwarded.added_to(translate::report(&all, relayed));
             let changed = *report != new;
             *report = new;
             changed

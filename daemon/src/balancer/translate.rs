@@ -6,13 +6,17 @@ use std::net::SocketAddr;
 
 use swarmlet_agent::{RoutedListener, RoutedTable, SinkReport};
 use swarmlet_core::endpoints::{ListenAddress, Redirect, ServerCertificate};
-use swarmlet_core::model::{Cidr, PortOptions, PortProblem, Protocol, ProxyProtocol, TaskId};
+use swarmlet_core::model::{
+    Cidr, Forward, PortOptions, PortProblem, Protocol, ProxyProtocol, TaskId,
+};
+use swarmlet_kernel_path::Key;
 use swarmlet_lb::proxy;
 use swarmlet_lb::status::Summary;
 use swarmlet_lb::table::{self, Endpoint, EndpointState, Host, Listener, Table};
 use swarmlet_network::table::Published;
 
 use super::splits;
+use crate::kernel_path::{Port, Ports};
 use crate::network::policy;
 
 /// Converts a table for the balancer.
@@ -93,6 +97,24 @@ fn listener(
             strip_path: route.strip_path,
             trust_proxy: route.trust_proxy.iter().map(network).collect(),
         }),
+    }
+}
+
+/// The listeners that have chosen the kernel path, as the balancer gets them.
+pub(super) fn kernel_ports(table: &RoutedTable) -> Ports {
+    let listeners = table.listeners.iter();
+    let chosen = listeners.filter(|one| one.options.forward == Forward::Kernel);
+    let port = |one: &RoutedListener| Port {
+        listener: listener(one, 0, &mut BTreeMap::new()),
+        task_ports: one.endpoints.iter().map(|it| it.task_port).collect(),
+    };
+    let splits = table.splits.iter();
+    let compared = splits.flat_map(|split| split.new.iter().chain(&split.old));
+    Ports {
+        version: table.version,
+        key: table.kernel_key.map(|key| Key(key.0)),
+        chosen: chosen.map(port).collect(),
+        compared: compared.map(ToString::to_string).collect(),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use swarmlet_agent::network::{NodeNetworks, OwnTask, bridge, interface};
 use swarmlet_core::endpoints::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState};
-use swarmlet_core::model::{Cidr, LbPolicy, NetworkId, ServiceId, TaskNetwork};
+use swarmlet_core::model::{Cidr, Forward, LbPolicy, NetworkId, ServiceId, TaskNetwork};
 use swarmlet_lb::Timeouts;
 use swarmlet_lb::table::Policy;
 use swarmlet_network::kernel::{Bridge, Wanted};
@@ -50,6 +50,13 @@ pub(super) fn wanted(networks: &NodeNetworks) -> Wanted {
         bridges: bridges.into_values().collect(),
         own,
     }
+}
+
+/// The ranges of the networks that have chosen the kernel path.
+pub(super) fn kernel_ranges(networks: &NodeNetworks) -> BTreeSet<Range> {
+    let listed = networks.table.iter().flat_map(|table| &table.networks);
+    let chosen = listed.filter(|network| network.forward == Forward::Kernel);
+    chosen.map(|network| range(&network.subnet)).collect()
 }
 
 /// Translates tables, and remembers which ports were open.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use swarmlet_core::diagnosis::{DiskSpace, is_full};
 use swarmlet_core::model::DiskUser;
-use swarmlet_daemon::{advertise, supports_networks};
+use swarmlet_daemon::{advertise, has_kernel_path, supports_networks};
 use swarmlet_network::kernel::{FILE_SYSTEM, installed};
 
 use super::{Case, Finding};
@@ -51,12 +51,14 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
     findings
 }
 
-/// Lists what container networks have changed in the kernel of this host.
+/// Lists what container networks and the kernel path have changed in the kernel of this host.
 fn kernel() -> Vec<Finding> {
     const SUBJECT: &str = "kernel";
+    const KERNEL_PATH: &str = "BPF program of the kernel path, at the ingress of uplinks and veths";
     match installed(Path::new(FILE_SYSTEM)) {
         Ok(found) => found
             .into_iter()
+            .chain(has_kernel_path().then(|| KERNEL_PATH.to_owned()))
             .map(|line| Finding::ok(SUBJECT, line))
             .collect(),
         Err(error) => vec![Finding::warning(

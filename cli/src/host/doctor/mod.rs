@@ -11,6 +11,7 @@ mod engine;
 mod host;
 mod images;
 mod joining;
+mod kernel_path;
 mod node;
 mod notifications;
 mod ports;

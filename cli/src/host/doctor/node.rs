@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use swarmlet_agent::Duty;
 use swarmlet_core::diagnosis;
 use swarmlet_core::model::{
     Impairment, Node, NodeId, NodeProblem, NodeState, ProblemKind, RuntimeKind,
@@ -10,13 +11,13 @@ use swarmlet_core::model::{
 use swarmlet_proto::{clock, v1};
 use tokio::time::{sleep, timeout};
 
-use super::{Case, Finding, ports, services};
+use super::{Case, Finding, kernel_path, ports, services};
 use crate::client::{Client, ClientError, call_within, read};
 
 const DAEMON: &str = "daemon";
 
 /// Deadline for a reply of the daemon, which has the answers in memory.
-const DEADLINE: Duration = Duration::from_secs(3);
+pub(super) const DEADLINE: Duration = Duration::from_secs(3);
 
 /// Deadline for the list of nodes; the managers may have to elect a leader first.
 const NODES_DEADLINE: Duration = Duration::from_secs(5);
@@ -158,6 +159,7 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     }
     findings.push(session(&diagnosis));
     findings.extend(balancer(&diagnosis));
+    findings.extend(kernel_path::look(client).await);
     let mut known = Vec::new();
     for problem in diagnosis.problems {
         match read::<_, NodeProblem>(problem) {
@@ -186,9 +188,14 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     for found in here.iter().chain(&elsewhere) {
         let kind = &found.problem.kind;
         let (what, remedy) = (kind.what(&found.at), kind.remedy(&found.at));
+        let finding = match kind {
+            // The proxy and the relay forward these connections.
+            ProblemKind::Impaired(it) if it.duty == Duty::KERNEL_PATH => Finding::warning,
+            _ => Finding::problem,
+        };
         findings.push(Finding {
             elsewhere: own.as_ref() != Some(&found.at.node),
-            ..Finding::problem(kind.name(), what, remedy)
+            ..finding(kind.name(), what, remedy)
         });
     }
     findings.extend(of_services.into_iter().map(Finding::elsewhere));

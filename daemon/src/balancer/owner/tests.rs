@@ -5,7 +5,10 @@ use super::*;
 use crate::layout::Layout;
 
 fn owner(layout: Layout, relayed: watch::Receiver<Relayed>) -> Owner {
+    let kernel_path = Forwarder::unsupported("");
     Owner {
+        forwarded: kernel_path.progress(),
+        kernel_path,
         launch: Launch {
             layout,
             ingress: Vec::new(),

@@ -76,7 +76,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
             id: network(),
             name: "default".to_owned(),
             internal: false,
-            forward: swarmlet_core::model::Forward::Proxy,
+            forward: Forward::Proxy,
             subnet: SUBNET.parse().unwrap(),
             services: vec![service],
         }],
