@@ -27,6 +27,10 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 /// The nft table with the rules that cut the host off from others.
 const FAULTS: &str = "swarmlet_faults";
 
+/// The program would forward published ports to the containers of an earlier test. Its other attachments end with their veths.
+const REMOVE_KERNEL_PATH: &str =
+    "tc qdisc delete dev eth0 clsact; rm -rf /sys/fs/bpf/swarmlet-path*";
+
 /// A host with a network and an engine. Its environment makes `swarmlet` and `docker` use this
 /// host's daemon and engine.
 #[derive(Debug)]
@@ -474,6 +478,7 @@ impl Host {
             cleanup::group_members(self.engine.control_group())
         })?;
         self.accept_all()?;
+        self.run("sh", &["-c", REMOVE_KERNEL_PATH])?.success()?;
         if self.address() != self.first_address {
             self.reassign(self.name(), self.first_address)?;
         }

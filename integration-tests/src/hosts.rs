@@ -132,6 +132,7 @@ impl Hosts {
     /// If something on a host cannot be removed.
     pub fn reset(&self) -> Result<()> {
         let mut clock = Clock::start();
+        self.open_ports()?;
         self.on_each(|host| self.connect(host).and_then(|()| host.reset()))?;
         clock.lap("reset");
         Ok(())
@@ -202,6 +203,37 @@ impl Hosts {
     pub fn heal(&self, one: &Host, other: &Host) -> Result<()> {
         one.accept_from(other.address())?;
         other.accept_from(one.address())
+    }
+
+    /// Drops new TCP connections to a port in the switch, as a security group does. The kernel path sees packets before
+    /// the rules of a host.
+    ///
+    /// # Errors
+    ///
+    /// If nft fails.
+    pub fn close_port(&self, number: u16) -> Result<()> {
+        for host in self {
+            let (device, chain) = (port(host.namespace()), host.name());
+            let rules = format!(
+                "add table netdev closed; \
+                 add chain netdev closed {chain} {{ type filter hook ingress device \"{device}\" priority 0; }}; \
+                 add rule netdev closed {chain} tcp dport {number} tcp flags & (syn | ack) == syn drop"
+            );
+            self.switch.run("nft", &[&rules])?.success()?;
+        }
+        Ok(())
+    }
+
+    /// Reverts every [`close_port`](Self::close_port).
+    ///
+    /// # Errors
+    ///
+    /// If nft fails.
+    pub fn open_ports(&self) -> Result<()> {
+        self.switch
+            .run("nft", &["flush ruleset"])?
+            .success()
+            .map(drop)
     }
 
     /// Disconnects the host's network cable. The host keeps its addresses and routes.

@@ -16,7 +16,7 @@ mod explained;
 mod headless;
 mod history;
 mod hosts;
-mod limits;
+pub(crate) mod limits;
 mod loss;
 mod mishaps;
 mod networks;

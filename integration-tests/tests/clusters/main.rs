@@ -17,6 +17,7 @@ mod facts;
 mod faults;
 mod from_source;
 mod https;
+mod kernel_path;
 mod laptop;
 mod manual;
 mod many_deployments;

@@ -6,7 +6,7 @@
 mod applications;
 mod firewalls;
 mod mtu;
-mod private;
+pub(crate) mod private;
 mod rewound;
 mod stack;
 
@@ -24,12 +24,12 @@ const LOAD_SECONDS: &str = "8";
 /// A task in a network, as `network inspect` shows it.
 #[derive(Debug)]
 pub(crate) struct Member {
-    address: String,
-    node: String,
+    pub(crate) address: String,
+    pub(crate) node: String,
 }
 
 /// Runs the peer's program in the container of a service on a host.
-fn peer(host: &Host, service: &str, words: &[&str]) -> Result<Output> {
+pub(crate) fn peer(host: &Host, service: &str, words: &[&str]) -> Result<Output> {
     let id = container(host, service)?;
     host.docker(&[&["exec", &id, "/network-peer"], words].concat())
 }
@@ -119,8 +119,8 @@ fn the_source_is_the_client(cluster: &Cluster) -> Result<()> {
 }
 
 /// Neither names nor addresses lead into another network, on one host or between two.
-fn networks_are_separate(cluster: &Cluster) -> Result<()> {
-    cluster.swarmlet(&["network", "create", "backend"])?;
+pub(crate) fn networks_are_separate(cluster: &Cluster, forward: &str) -> Result<()> {
+    cluster.swarmlet(&["network", "create", "--forward", forward, "backend"])?;
     let create =
         "--name hidden --mode global --network backend --stop-grace-period 1s peer serve 80";
     cluster.create(&create.split_whitespace().collect::<Vec<_>>())?;
@@ -228,7 +228,7 @@ fn under_load(cluster: &Cluster, what: &str, work: impl FnOnce() -> Result<()>) 
     })
 }
 
-fn replace_daemon_and_balancer(cluster: &Cluster) -> Result<()> {
+pub(crate) fn replace_daemon_and_balancer(cluster: &Cluster) -> Result<()> {
     for host in cluster.hosts.iter() {
         let daemon = host.daemon()?;
         host.signal(daemon, Signal::KILL)?;
@@ -279,7 +279,7 @@ fn lose_all_managers(cluster: &Cluster) -> Result<()> {
 }
 
 /// Everything that `doctor` lists is gone after the node has left.
-fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
+pub(crate) fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
     let host = &cluster.hosts[1];
     let listed = host.swarmlet(&["doctor"])?.stdout;
     ensure!(listed.contains("lookup 777"), "{listed}");
@@ -288,6 +288,8 @@ fn nothing_is_left_in_the_kernel(cluster: &Cluster) -> Result<()> {
         let left = host.run("ip", words)?.success()?;
         ensure!(!left.contains("777") && !left.contains("swl-"), "{left}");
     }
+    let filters = host.run("tc", &["filter", "show", "dev", "eth0", "ingress"])?;
+    ensure!(filters.stdout.is_empty(), "{filters:?}");
     let rules = host.run("iptables-save", &[])?.success()?;
     ensure!(!rules.contains("swarmlet"), "{rules}");
     let holder = host.namespace().holder().as_raw_nonzero().to_string();
@@ -322,7 +324,7 @@ fn containers_reach_each_other() {
     start_peers(&cluster).unwrap();
     a_service_is_reached_by_name(&cluster).unwrap();
     the_source_is_the_client(&cluster).unwrap();
-    networks_are_separate(&cluster).unwrap();
+    networks_are_separate(&cluster, "proxy").unwrap();
     a_service_joins_and_leaves_a_network(&cluster).unwrap();
     a_network_lasts_until_it_is_removed(&cluster).unwrap();
     stack::goes_from_deployment_to_removal(&cluster).unwrap();

@@ -4,7 +4,7 @@
 //! three hosts in their initial state: see [`Cluster`](crate::cluster::Cluster).
 
 mod by_hand;
-mod containers;
+pub(crate) mod containers;
 mod cp;
 mod exec;
 mod joining;
@@ -18,7 +18,7 @@ mod options;
 mod ports;
 mod secrets;
 mod smoke;
-mod story;
+pub(crate) mod story;
 mod volume_guards;
 mod volume_reports;
 mod volumes;

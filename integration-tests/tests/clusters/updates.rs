@@ -8,7 +8,7 @@ mod failures;
 mod grace;
 mod health;
 mod images;
-mod no_connection_lost;
+pub(crate) mod no_connection_lost;
 mod one_replica;
 mod placement;
 mod ports;

@@ -39,7 +39,7 @@ fn containers_reach_each_other_behind_ufw_and_firewalld() {
     only_allowed_ports_are_open(&cluster).unwrap();
     the_source_is_the_client(&cluster).unwrap();
     tasks_reach_each_other(&cluster).unwrap();
-    networks_are_separate(&cluster).unwrap();
+    networks_are_separate(&cluster, "proxy").unwrap();
     nothing_is_left_in_the_kernel(&cluster).unwrap();
 }
 

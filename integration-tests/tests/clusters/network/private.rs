@@ -12,7 +12,7 @@ use super::{container, peer};
 use crate::cluster::{Cluster, LATER, SOON};
 use crate::upgrade::{PREVIOUS, release, run, switch};
 
-const CREATE: &str = "service create --stop-signal SIGKILL --update-monitor 1s";
+pub(crate) const CREATE: &str = "service create --stop-signal SIGKILL --update-monitor 1s";
 const REPLACE: &str = "service update --force db";
 
 #[test]
@@ -83,7 +83,7 @@ fn upgrade(cluster: &Cluster, new: &Path) -> Result<()> {
     Ok(())
 }
 
-fn internal_containers_reach_only_their_network(cluster: &Cluster) -> Result<()> {
+pub(crate) fn internal_containers_reach_only_their_network(cluster: &Cluster) -> Result<()> {
     for host in cluster.hosts.iter() {
         let reached = reached_from_inside(host)?;
         ensure!(reached.is_empty(), "{}: {reached:?}", host.name());

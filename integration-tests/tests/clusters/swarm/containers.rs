@@ -16,8 +16,12 @@ use crate::{
 
 #[test]
 fn a_killed_container_costs_no_more_than_what_it_was_doing() {
+    a_container_is_killed(&Cluster::serving(1, 6).unwrap());
+}
+
+/// For the service `ng` on port 80.
+pub(crate) fn a_container_is_killed(cluster: &Cluster) {
     const CLIENTS: usize = 6;
-    let cluster = Cluster::serving(1, 6).unwrap();
     let names = cluster.all_answer(80).unwrap();
     let load = Load {
         targets: cluster.targets(80),

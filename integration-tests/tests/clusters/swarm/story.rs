@@ -81,7 +81,11 @@ fn every_host_answers_for_all_ten() {
 
 #[test]
 fn turns_stay_exact_with_many_clients_and_other_services() {
-    let cluster = Cluster::serving(1, 10).unwrap();
+    turns_stay_exact(&Cluster::serving(1, 10).unwrap());
+}
+
+/// For a service of ten on port 80.
+pub(crate) fn turns_stay_exact(cluster: &Cluster) {
     let names = cluster.all_answer(80).unwrap();
     for host in cluster.hosts.iter() {
         let load = Load {

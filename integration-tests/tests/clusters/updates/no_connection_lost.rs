@@ -25,13 +25,14 @@ const LOOK: Duration = Duration::from_millis(400);
 /// Containers at the beginning.
 const TEN: usize = 10;
 
-const CREATE: &str = "--name ng --replicas 10 --publish 80:80 --drain-timeout 1s \
-    --update-parallelism 2 --update-monitor 1s --rollback-parallelism 2 --rollback-monitor 1s whoami";
+const CREATE: &str = "--name ng --replicas 10 --drain-timeout 1s \
+    --update-parallelism 2 --update-monitor 1s --rollback-parallelism 2 --rollback-monitor 1s";
 
 /// Three managers with ten containers that answer on port 80.
-fn ten() -> Cluster {
+pub(crate) fn ten(publish: &str) -> Cluster {
     let cluster = Cluster::start(3).unwrap();
-    let words: Vec<&str> = CREATE.split_whitespace().collect();
+    let mut words: Vec<&str> = CREATE.split_whitespace().collect();
+    words.extend(["--publish", publish, "whoami"]);
     cluster.create(&words).unwrap();
     assert_eq!(cluster.all_answer(80).unwrap().len(), TEN);
     cluster
@@ -120,9 +121,12 @@ fn make(cluster: &Cluster, change: &Change, fault: impl Fn(&Cluster)) {
 #[test]
 fn an_update_a_rollback_a_drain_and_a_scale_lose_no_connection() {
     let _alone = alone().unwrap();
-    let cluster = ten();
+    make_all_changes(&ten("80:80"));
+}
+
+pub(crate) fn make_all_changes(cluster: &Cluster) {
     for change in CHANGES {
-        make(&cluster, &change, |_| {});
+        make(cluster, &change, |_| {});
     }
 }
 
@@ -130,7 +134,7 @@ fn an_update_a_rollback_a_drain_and_a_scale_lose_no_connection() {
 #[test]
 fn no_connection_is_lost_although_a_balancer_is_restarted_and_the_leader_killed() {
     let _alone = alone().unwrap();
-    let cluster = ten();
+    let cluster = ten("80:80");
     for change in CHANGES {
         make(&cluster, &change, |cluster| {
             let asked = Instant::now();
