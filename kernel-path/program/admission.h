@@ -75,6 +75,29 @@ VERIFIED_ONCE int save_syn(struct __sk_buff *skb, const struct packet *p, struct
 	return len < 40 && !bpf_skb_load_bytes(skb, TCP_AT + 20 + skipped, o->options, len + 1);
 }
 
+// Whether the saved SYN has a signature of TCP (MD5 or AO). A target drops such a SYN in silence, so a stranger could have
+// it ejected. No signature survives the translation anyway.
+VERIFIED_ONCE int has_signature(const struct opening *o)
+{
+	enum { END, NOP, MD5 = 19, AO = 29 };
+	if (!o)
+		return false;
+	// As in `clamp_mss`, the verifier must not follow the position.
+	volatile __u8 position = 0;
+#pragma nounroll
+	for (int i = 0; i < 39; i++) {
+		__u64 at = position;
+		asm volatile("" : "+r"(at));
+		if (at > 38 || o->options[at] == END)
+			return false;
+		__u8 kind = o->options[at];
+		if (kind == MD5 || kind == AO)
+			return true;
+		position = at + (kind == NOP ? 1 : o->options[at + 1]);
+	}
+	return false;
+}
+
 // Deals with what an earlier connection with this key has left.
 VERIFIED_ONCE int make_way(struct __sk_buff *skb, const struct packet *packet)
 {
@@ -136,7 +159,7 @@ CALLED int from_outside_or_container(struct __sk_buff *skb, const struct packet 
 		if (has_front ? front.network != client->network : !find_container(skb, &p->key, client->network, &turn))
 			return PASS;
 	}
-	if (is_with_stack(skb, &p->key) || !save_syn(skb, p, o, 0) || !admit(o->origin, p->now))
+	if (is_with_stack(skb, &p->key) || !save_syn(skb, p, o, 0) || has_signature(o) || !admit(o->origin, p->now))
 		return PASS;
 	if (!(has_front ? aim_at_front(skb, &p->key, o) : aim(&p->key, &p->key, &turn, o)) || !store(&p->key, o)) {
 		leave_to_stack(&p->key, o);

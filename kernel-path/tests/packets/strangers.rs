@@ -111,6 +111,26 @@ fn duplicated_syns_eject_no_target() {
     });
 }
 
+/// A target would drop them without an answer, and their repetition would eject it.
+#[test]
+fn syns_with_a_tcp_signature_go_to_the_stack() {
+    in_world(|world| {
+        world.serve([Way::Published.front(&[A2])]);
+        let mut arrivals = Capture::on(A2);
+        let sender = Sender::on(STRANGER);
+        let (md5, ao) = ([1, 1, 19, 18], [1, 1, 29, 18]);
+        let unknown = [1, 1, 254, 18];
+        for (port, head) in [(5000, md5), (5001, ao), (5002, unknown)] {
+            let from = SocketAddrV4::new(NOWHERE, port);
+            let mut syn = Segment::syn(from, Way::Published.address());
+            syn.options.extend(head.into_iter().chain([19; 16]));
+            sender.send(&syn);
+        }
+        assert_eq!(arrivals.find(|seen| seen.flags == SYN).from.port(), 5002);
+        assert_eq!(world.host1.report().totals.opened, 1);
+    });
+}
+
 #[test]
 fn only_a_client_that_sees_the_answer_completes_a_handshake() {
     in_world(|world| {
