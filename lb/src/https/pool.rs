@@ -1,7 +1,7 @@
 //! Connections to endpoints, and the idle ones that wait for another request.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{Arc, Mutex},
 };
 
@@ -32,8 +32,9 @@ pub(super) struct Link {
 pub(super) struct Pool {
     shared: Arc<Shared>,
     parting: CancellationToken,
-    /// The newest is last and is used first, so that surplus connections expire.
-    idle: Mutex<HashMap<Key, Vec<Idle>>>,
+    /// The newest is last and is used first, so that surplus connections expire. Comparing keys costs less
+    /// than hashing them.
+    idle: Mutex<BTreeMap<Key, Vec<Idle>>>,
     filled: Notify,
 }
 

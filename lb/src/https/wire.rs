@@ -25,6 +25,8 @@ use crate::{
 
 /// How long a client may keep sending after the last response: several round trips on any network.
 const LINGER: Duration = Duration::from_secs(2);
+/// Up to this length, a copy of a message's parts costs less than `writev` does.
+const JOINED_LEN: usize = 2048;
 
 /// Any stream of bytes. With a single type, hyper is in the program only once.
 pub(super) type Stream = Box<dyn Duplex>;
@@ -219,7 +221,10 @@ impl AsyncWrite for Wire {
         // `send` is cheaper than `writev`, which passes the kernel's checks for files.
         let sent = ready!(match slices {
             [only] => socket.poll_write(cx, only),
-            _ => socket.poll_write_vectored(cx, slices),
+            _ => match join(slices, &mut [0; JOINED_LEN]) {
+                Some(joined) => socket.poll_write(cx, joined),
+                None => socket.poll_write_vectored(cx, slices),
+            },
         })?;
         state.count(sent, 0);
         Poll::Ready(Ok(sent))
@@ -237,5 +242,30 @@ impl AsyncWrite for Wire {
         let mut state = lock(&self.0);
         state.is_half_closed = true;
         Pin::new(&mut state.socket).poll_shutdown(cx)
+    }
+}
+
+/// All slices in one, if they fit into `room`.
+fn join<'a>(slices: &[IoSlice<'_>], room: &'a mut [u8]) -> Option<&'a [u8]> {
+    let len = slices.iter().map(|slice| slice.len()).sum();
+    let joined = room.get_mut(..len)?;
+    let mut at = 0;
+    for slice in slices {
+        joined[at..at + slice.len()].copy_from_slice(slice);
+        at += slice.len();
+    }
+    Some(joined)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slices_are_joined_completely_or_not_at_all() {
+        let slices = [&b"head"[..], b"", b"body"].map(IoSlice::new);
+        assert_eq!(join(&slices, &mut [0; 9]), Some(&b"headbody"[..]));
+        assert_eq!(join(&slices, &mut [0; 8]), Some(&b"headbody"[..]));
+        assert_eq!(join(&slices, &mut [0; 7]), None);
     }
 }
