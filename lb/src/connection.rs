@@ -41,7 +41,7 @@ pub(crate) mod world;
 
 pub use self::exchange::Finding;
 pub(crate) use self::exchange::{ConnectFailure, Event, Limits, Moved, Operation, Side, Step};
-use self::flow::{Flow, MAX_LIMIT, Phase};
+use self::flow::{Flow, MAX_LIMIT, MIN_LIMIT, Phase};
 
 /// Maximum number of connects for one client. More would keep the client waiting
 /// longer than a new attempt takes, and would multiply the connects while all
@@ -50,6 +50,9 @@ pub(crate) const MAX_TRIES: u8 = 3;
 
 /// Largest limit in [`Operation::Receive`].
 pub(crate) const MAX_RECEIVE: usize = MAX_LIMIT as usize;
+
+/// Smallest limit in [`Operation::Receive`].
+pub(crate) const MIN_RECEIVE: u32 = MIN_LIMIT;
 
 /// A forwarded connection. Kept small, because each connection has one, idle or
 /// not.

@@ -59,6 +59,18 @@ pub(crate) struct Socket {
     /// Whether closing resets the connection without further calls.
     resets: bool,
     in_order: bool,
+    /// See [`Opening::WithBytes`].
+    holds_acknowledgements: bool,
+}
+
+/// How the handshake of a connect ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opening {
+    /// With a separate packet. The server may be the first to speak.
+    Alone,
+    /// With the first bytes, which saves a packet and a wake-up of the server. The caller must
+    /// send them at once, and then call [`Socket::release_acknowledgements`].
+    WithBytes,
 }
 
 impl Socket {
@@ -68,6 +80,7 @@ impl Socket {
             fd,
             resets: true,
             in_order: false,
+            holds_acknowledgements: false,
         }
     }
 
@@ -77,6 +90,7 @@ impl Socket {
             fd,
             resets: false,
             in_order: false,
+            holds_acknowledgements: false,
         }
     }
 
@@ -85,7 +99,7 @@ impl Socket {
     /// # Errors
     ///
     /// Errors that occur immediately.
-    pub(crate) fn connect(address: SocketAddr) -> Result<Self, ConnectError> {
+    pub(crate) fn connect(address: SocketAddr, opening: Opening) -> Result<Self, ConnectError> {
         let family = match address {
             SocketAddr::V4(_) => AddressFamily::INET,
             SocketAddr::V6(_) => AddressFamily::INET6,
@@ -93,11 +107,27 @@ impl Socket {
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
         let fd = syscall::socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))
             .map_err(|errno| ConnectError::Local(errno.into()))?;
-        let socket = Self::connected(fd);
+        let mut socket = Self::connected(fd);
+        socket.holds_acknowledgements =
+            opening == Opening::WithBytes && sockopt::set_tcp_quickack(&socket.fd, false).is_ok();
         match syscall::connect(&socket.fd, &address) {
             Ok(()) | Err(Errno::INPROGRESS | Errno::INTR) => Ok(socket),
             Err(errno) => Err(ConnectError::from(errno)),
         }
+    }
+
+    /// Acknowledges received bytes at once again, as every new connection does. A server that
+    /// writes its answer in parts, with Nagle's algorithm, would otherwise wait for 40 ms.
+    pub(crate) fn release_acknowledgements(&mut self) {
+        if std::mem::take(&mut self.holds_acknowledgements) {
+            // A failure costs only time.
+            let _ = sockopt::set_tcp_quickack(&self.fd, true);
+        }
+    }
+
+    /// Whether received bytes wait to be read.
+    pub(crate) fn has_bytes(&self) -> bool {
+        rustix::io::ioctl_fionread(&self.fd).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Why a connect failed.
@@ -300,6 +330,8 @@ pub(crate) fn pair() -> (Socket, std::net::TcpStream) {
 
 #[cfg(test)]
 mod tests {
+    use rustix::event::{PollFd, PollFlags, poll};
+
     use super::*;
 
     #[test]
@@ -327,6 +359,36 @@ mod tests {
         check(Errno::NETUNREACH, Some(Outcome::Unanswered));
         check(Errno::MFILE, None);
         check(Errno::ADDRNOTAVAIL, None);
+    }
+
+    #[test]
+    fn the_first_bytes_can_complete_the_handshake() {
+        use std::io::Read as _;
+
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let is_prompt = |socket: &Socket| sockopt::tcp_quickack(socket).unwrap();
+        let alone = Socket::connect(address, Opening::Alone).unwrap();
+        let (mut greeter, _) = listener.accept().unwrap();
+        assert!(is_prompt(&alone) && !alone.has_bytes());
+        io::Write::write_all(&mut greeter, b"hello").unwrap();
+        wait_for(&alone, PollFlags::IN);
+        assert!(alone.has_bytes());
+
+        let mut socket = Socket::connect(address, Opening::WithBytes).unwrap();
+        assert!(socket.holds_acknowledgements && !alone.holds_acknowledgements);
+        wait_for(&socket, PollFlags::OUT);
+        rustix::io::write(&socket, b"request").unwrap();
+        socket.release_acknowledgements();
+        assert!(is_prompt(&socket));
+        let mut request = [0; 7];
+        let (mut server, _) = listener.accept().unwrap();
+        server.read_exact(&mut request).unwrap();
+        assert_eq!(&request, b"request");
+    }
+
+    fn wait_for(socket: &Socket, flags: PollFlags) {
+        poll(&mut [PollFd::new(socket, flags)], None).unwrap();
     }
 
     #[test]

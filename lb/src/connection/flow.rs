@@ -1,7 +1,7 @@
 //! The flow of bytes in one direction of a connection.
 
 /// Initial and smallest number of bytes to receive at a time.
-const MIN_LIMIT: u32 = 64 * 1024;
+pub(super) const MIN_LIMIT: u32 = 64 * 1024;
 /// Largest number of bytes to receive at a time, and so the most that a
 /// direction can hold.
 pub(super) const MAX_LIMIT: u32 = 512 * 1024;

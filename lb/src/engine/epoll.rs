@@ -6,8 +6,9 @@
 //! a connection. The connection's state machine remembers which sides are ready
 //! and asks only for operations that may succeed.
 //!
-//! Each turn of the loop handles events, then timers, then connections that were
-//! interrupted for fairness. Then the thread sleeps until the next of these.
+//! Each turn of the loop handles events, then timers, then some of the queued
+//! connections with bulk data (`round.rs`). Then the thread sleeps until the next of
+//! these.
 
 mod accept;
 mod buffers;
@@ -22,6 +23,7 @@ use rustix::{buffer::spare_capacity, event::Timespec, io::Errno};
 
 use self::{
     accept::Acceptor,
+    round::Traffic,
     slot::Slot,
     tools::{Token, Tools},
 };
@@ -82,15 +84,14 @@ impl Engine for Epoll {
             }
             self.tools.read_clock();
             self.tools.limits.set_silence(self.tools.shared().silence());
-            let left = self.tools.runnable.len();
-            self.tools.round.begin();
+            self.tools.round.begin(self.tools.now_ms);
             for event in &events {
                 if self.handle(event).is_break() {
                     return;
                 }
             }
             self.fire_timers(&mut fired);
-            self.resume(left);
+            self.resume();
             self.shed_if_over();
             self.acceptor.resume_if_due(&self.tools);
             self.count_if_due();
@@ -108,8 +109,9 @@ impl Epoll {
                     return std::ops::ControlFlow::Continue(());
                 };
                 slot.note_ready(side, event.flags, &self.tools);
-                // Interrupted connections have their turn later in this round.
-                if !slot.is_queued {
+                if slot.traffic == Traffic::Bulk {
+                    slot.queue(key, &mut self.tools);
+                } else if !slot.is_queued {
                     self.drive(key);
                 }
             }
@@ -230,10 +232,12 @@ impl Epoll {
         }
     }
 
-    /// Continues the connections that were interrupted, but not those that are
-    /// interrupted meanwhile.
-    fn resume(&mut self, count: usize) {
-        for _ in 0..count {
+    /// Gives queued connections one turn each, as far as the round has room.
+    fn resume(&mut self) {
+        for _ in 0..self.tools.runnable.len() {
+            if !self.tools.round.has_room() {
+                return;
+            }
             let Some(key) = self.tools.runnable.pop_front() else {
                 return;
             };

@@ -1,113 +1,126 @@
-//! Limits how many bytes the ready connections may move before the engine fetches
-//! new events. This bounds the time that a small request waits for others.
+//! Limits how many bytes bulk connections move before the engine fetches new events.
+//! This bounds the time that a small request waits for them.
+//!
+//! In each round, the other connections go first. Bulk connections wait in a queue and
+//! have their turns until the round's bytes are used up; the rest of the queue goes first
+//! in the next round. The wait of a request thus does not grow with their number.
 
 use crate::connection::MAX_RECEIVE;
 
-/// Bytes for all connections together if there are small requests: about a tenth of
-/// a millisecond. A lower value costs more processor time for bulk data, because
-/// each flow moves in smaller steps.
-const BESIDE_OTHERS: usize = 512 * 1024;
-/// The same limit if there is only bulk data, where large steps matter more.
-const ALONE: usize = 8 * 1024 * 1024;
-/// Maximum bytes for one connection: one large step.
-const MOST: usize = MAX_RECEIVE;
-/// Guaranteed bytes for each connection. A connection that moves this much counts as
-/// bulk.
-const LEAST: usize = 64 * 1024;
+/// Bytes for one turn, and for the round, while there are small requests. Smaller steps
+/// cost more processor time for each byte, and shorten no wait noticeably.
+const SHARED: u32 = 256 * 1024;
+/// The same if there is only bulk data.
+const ALONE: u32 = MAX_RECEIVE as u32;
+/// What each other turn adds to the round: bytes that take about as long as that turn. A
+/// flood of requests therefore leaves bulk data a part of the time.
+const EARNED: u32 = 16 * 1024;
+/// Bytes for the turn of a connection that is not known to move bulk data.
+const FIRST: u32 = 64 * 1024;
+/// A turn with this many bytes makes a connection a bulk connection.
+const BULK: u32 = 32 * 1024;
+/// How long after a small request further ones are expected. Most rounds have none, even
+/// at a thousand requests a second.
+const EXPECTED_MS: u64 = 100;
 
-/// The byte limits of one round.
+/// What a connection has moved in its last turn with any bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Traffic {
+    Small,
+    Bulk,
+}
+
+/// The byte limits of the present round.
 #[derive(Debug, Default)]
 pub(super) struct Round {
-    /// Remaining bytes of the round.
-    left: usize,
-    /// Expected number of bulk connections that are still to come, based on the last
-    /// round. Connections that move little leave the rest to the others.
-    expected: usize,
-    /// Number of bulk connections and of others in this round.
-    bulk: usize,
-    others: usize,
+    now_ms: u64,
+    shared_until_ms: u64,
+    /// Bytes that bulk connections have moved, and that other turns have added.
+    moved: u32,
+    earned: u32,
 }
 
 impl Round {
     /// Starts a new round.
-    pub(super) fn begin(&mut self) {
-        let left = if self.others > 0 {
-            BESIDE_OTHERS
-        } else {
-            ALONE
-        };
-        *self = Self {
-            left,
-            expected: self.bulk,
-            ..Self::default()
-        };
+    pub(super) fn begin(&mut self, now_ms: u64) {
+        (self.now_ms, self.moved, self.earned) = (now_ms, 0, 0);
     }
 
-    /// Maximum number of bytes for the next connection.
-    pub(super) fn turn(&self) -> u32 {
-        let bytes = (self.left / self.expected.max(1)).clamp(LEAST, MOST);
-        u32::try_from(bytes).unwrap_or(u32::MAX)
-    }
-
-    /// Records how many bytes the connection has moved.
-    pub(super) fn note(&mut self, moved: u32) {
-        let moved = moved as usize;
-        self.left = self.left.saturating_sub(moved);
-        if moved >= LEAST {
-            self.bulk += 1;
-            self.expected = self.expected.saturating_sub(1);
-        } else {
-            self.others += usize::from(moved > 0);
+    /// Maximum number of bytes for a turn.
+    pub(super) fn turn(&self, traffic: Traffic) -> u32 {
+        match traffic {
+            Traffic::Small => FIRST,
+            Traffic::Bulk if self.now_ms < self.shared_until_ms => SHARED,
+            Traffic::Bulk => ALONE,
         }
+    }
+
+    /// Whether another connection of the queue may have its turn. True for the first one.
+    pub(super) fn has_room(&self) -> bool {
+        self.moved <= self.earned.saturating_add(self.turn(Traffic::Bulk) / 2)
+    }
+
+    /// Records a turn, and returns what the connection counts as from now on.
+    pub(super) fn note(&mut self, before: Traffic, moved: u32) -> Traffic {
+        match before {
+            Traffic::Bulk => self.moved = self.moved.saturating_add(moved),
+            Traffic::Small => self.earned = self.earned.saturating_add(moved.max(EARNED)),
+        }
+        if moved == 0 {
+            return before;
+        }
+        if moved >= BULK {
+            return Traffic::Bulk;
+        }
+        // One small turn of a download only means that its bytes came late.
+        if before == Traffic::Small {
+            self.shared_until_ms = self.now_ms + EXPECTED_MS;
+        }
+        Traffic::Small
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Traffic::*, *};
 
-    const KIB: u32 = 1024;
-
-    /// The limits, in KiB, for connections that would each move this many KiB.
-    fn take(round: &mut Round, wanted: &[u32]) -> Vec<u32> {
-        round.begin();
+    /// The turns, in KiB, of endless downloads in a round that begins with this many requests.
+    fn turns(round: &mut Round, now_ms: u64, requests: usize) -> Vec<u32> {
+        round.begin(now_ms);
+        for _ in 0..requests {
+            assert_eq!(round.note(Small, 100), Small);
+        }
         let mut turns = Vec::new();
-        for wanted in wanted {
-            let turn = round.turn();
-            turns.push(turn / KIB);
-            round.note(turn.min(wanted * KIB));
+        while round.has_room() {
+            let turn = round.turn(Bulk);
+            assert_eq!(round.note(Bulk, turn), Bulk);
+            turns.push(turn / 1024);
         }
         turns
     }
 
     #[test]
-    fn bulk_shares_what_small_requests_leave() {
-        let mut round = Round::default();
-        // A few bulk flows move in large steps, regardless of the number of
-        // requests.
-        let mixed = [&[1; 60][..], &[9_999; 4]].concat();
-        take(&mut round, &mixed);
-        assert_eq!(take(&mut round, &mixed)[60..], [113; 4]);
-        // More flows share the bytes, even if the first round could not expect them.
-        let many = [&[1][..], &[9_999; 16]].concat();
-        let turns = take(&mut round, &many);
-        assert_eq!(turns[1..5], [127; 4]);
-        assert_eq!(turns[5..], [64; 12]);
-        assert_eq!(take(&mut round, &many)[1..], [64; 16]);
+    fn steps_are_small_while_requests_are_expected() {
+        let round = &mut Round::default();
+        assert_eq!(turns(round, 0, 0), [512]);
+        assert_eq!(turns(round, 10, 1), [256]);
+        assert_eq!(turns(round, 11, 0), [256]);
+        assert_eq!(turns(round, 109, 0), [256]);
+        assert_eq!(turns(round, 110, 0), [512]);
     }
 
     #[test]
-    fn bulk_alone_moves_more() {
-        let mut round = Round::default();
-        take(&mut round, &[9_999; 16]);
-        assert_eq!(take(&mut round, &[9_999; 16]), [512; 16]);
-        take(&mut round, &[9_999; 32]);
-        assert_eq!(take(&mut round, &[9_999; 32]), [256; 32]);
-        // Each connection gets some bytes.
-        take(&mut round, &[9_999; 256]);
-        assert_eq!(take(&mut round, &[9_999; 256]), [64; 256]);
-        // This bulk connection may be one of many.
-        assert_eq!(take(&mut round, &[1, 9_999]), [64, 64]);
-        assert_eq!(take(&mut round, &[1, 9_999]), [512, 511]);
+    fn many_requests_do_not_starve_downloads() {
+        assert_eq!(turns(&mut Round::default(), 0, 256), [256; 17]);
+    }
+
+    #[test]
+    fn a_download_that_pauses_is_no_request() {
+        let round = &mut Round::default();
+        assert_eq!(round.note(Small, round.turn(Small)), Bulk);
+        assert_eq!(round.note(Bulk, 0), Bulk);
+        assert_eq!(round.note(Bulk, 100), Small);
+        assert_eq!(round.note(Small, 0), Small);
+        assert_eq!(turns(round, 1, 0), [512]);
     }
 }

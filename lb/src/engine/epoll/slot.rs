@@ -14,6 +14,7 @@ use rustix::{
 use self::relaying::Turn;
 use super::{
     buffers::Remainder,
+    round::Traffic,
     tools::{Awaited, Tools},
 };
 use crate::{
@@ -50,7 +51,8 @@ pub(super) struct Slot {
     /// Set only if there is an access log.
     entry: Option<Box<Entry>>,
     _permit: Permit,
-    /// The slot is in the queue of interrupted connections.
+    pub(super) traffic: Traffic,
+    /// The slot is in the queue of connections that wait for their turn.
     pub(super) is_queued: bool,
     /// The slot is in the queue of connections with uncounted bytes.
     is_uncounted: bool,
@@ -107,8 +109,9 @@ impl Slot {
         });
         let mut ticket = None;
         // A client that must send a PROXY header is a proxy, so its own address is not the
-        // source.
+        // source. Without limits, the system call for the address is saved.
         if !machine.expects_header()
+            && !shared.sources.limits().is_none()
             && let Some(peer) = client.peer()
         {
             match shared.sources.admit(peer.ip()) {
@@ -135,6 +138,7 @@ impl Slot {
             ticket,
             entry,
             _permit: arrival.permit,
+            traffic: Traffic::Small,
             is_queued: false,
             is_uncounted: false,
             is_urgent: false,
@@ -195,10 +199,10 @@ impl Slot {
     /// Runs the state machine until it blocks or uses up its quota. Returns `Break` when
     /// the connection is over.
     pub(super) fn drive(&mut self, key: Key, tools: &mut Tools) -> ControlFlow<()> {
-        let given = tools.round.turn();
+        let given = tools.round.turn(self.traffic);
         let mut turn = Turn::new(given);
         let flow = self.take_turn(key, &mut turn, tools);
-        tools.round.note(given - turn.left);
+        self.traffic = tools.round.note(self.traffic, given - turn.left);
         flow
     }
 
@@ -345,7 +349,7 @@ impl Slot {
         }
     }
 
-    fn queue(&mut self, key: Key, tools: &mut Tools) {
+    pub(super) fn queue(&mut self, key: Key, tools: &mut Tools) {
         if !self.is_queued {
             self.is_queued = true;
             tools.runnable.push_back(key);

@@ -38,7 +38,7 @@ pub(super) struct Tools {
     pub(super) wheel: Wheel,
     pub(super) buffers: Buffers,
     pub(super) tcp_info: TcpInfoReader,
-    /// Connections that were interrupted for fairness.
+    /// Connections with bulk data that wait for their turn.
     pub(super) runnable: VecDeque<Key>,
     /// Connections whose moved bytes are not in the counters yet. Updating the
     /// counters for each message would cost more than moving it.

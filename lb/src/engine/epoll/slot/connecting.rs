@@ -17,7 +17,7 @@ use crate::{
     port::{Lease, Presence},
     probe::{self, Way},
     proxy::{self, Addresses, Parsed},
-    socket::{ConnectError, Socket},
+    socket::{ConnectError, Opening, Socket},
     sources::TooMany,
     syscall::recv,
 };
@@ -91,7 +91,11 @@ impl Slot {
             self.tried.get_or_insert_default().awaited = Some(awaited);
             return self.tell(Event::Bypassing, tools);
         }
-        let socket = Socket::connect(address);
+        let opening = match self.client().has_bytes() {
+            true => Opening::WithBytes,
+            false => Opening::Alone,
+        };
+        let socket = Socket::connect(address, opening);
         match socket.and_then(|socket| register(socket, key, tools)) {
             Ok(socket) => self.endpoint = Some(socket),
             Err(error) => self.note_connect_error(error, tools),

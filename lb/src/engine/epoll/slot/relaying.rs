@@ -7,7 +7,7 @@ use rustix::{
 
 use super::{Slot, Tools};
 use crate::{
-    connection::{Event, MAX_RECEIVE, Side},
+    connection::{Event, MAX_RECEIVE, MIN_RECEIVE, Side},
     syscall::{recv, send},
 };
 
@@ -56,6 +56,10 @@ impl Slot {
             turn.fresh
         });
         turn.left = turn.left.saturating_sub(received);
+        if received >= MIN_RECEIVE && turn.left < MIN_RECEIVE {
+            // A short receive would look like the end of the bulk data.
+            turn.left = 0;
+        }
         turn.unsent = received > 0;
     }
 
@@ -161,6 +165,11 @@ impl Slot {
             *self.remainder(to) = Some(remainder);
         }
         self.note_sent(to, sent, len, tools);
+        if to == Side::Endpoint
+            && let Some(endpoint) = &mut self.endpoint
+        {
+            endpoint.release_acknowledgements();
+        }
     }
 
     fn send_remainder(&mut self, to: Side, flags: SendFlags, tools: &mut Tools) {
