@@ -59,6 +59,7 @@ pub(crate) struct Comparison<'a, Row> {
 pub(crate) struct Session {
     options: Options,
     report: Report,
+    begun: Instant,
     tables: usize,
     /// The names of the tables that failed or were not recorded.
     flawed: Vec<String>,
@@ -78,6 +79,7 @@ impl Session {
         let mut session = Self {
             options,
             report: Report::new(subject)?,
+            begun,
             tables: 0,
             flawed: Vec::new(),
         };
@@ -192,6 +194,11 @@ impl Session {
             text += &format!("NOT RECORDED: {reason}.\n\n");
         }
         io::stdout().lock().write_all(text.as_bytes())?;
+        eprintln!(
+            "{} is complete after {:.0?}",
+            table.name,
+            self.begun.elapsed()
+        );
         if !table.failures.is_empty() || (refusal.is_some() && !self.options.trial) {
             self.flawed.push(table.name.clone());
         }

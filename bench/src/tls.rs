@@ -23,7 +23,7 @@ pub(crate) const SUBJECT: Subject = Subject {
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
     session.uses(peers::haproxy_version()?);
-    session.uses(peers::version(peers::HAPROXY, "-vv", "Running on OpenSSL")?);
+    session.uses(peers::version(peers::HAPROXY, "-vv", "Running on SSL")?);
     session.uses(peers::nginx_version()?);
     session.uses(peers::version("h2load", "--version", "h2load")?);
     let testbed = Testbed::start()?;

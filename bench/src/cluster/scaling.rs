@@ -29,9 +29,10 @@ const STEPS: [(Figure, Range<usize>); 2] = [
 /// The bridge network of the containers without a cluster, and the beginning of their names.
 const ALONE: &str = "alone";
 
-/// The engines are at rest if they use less than this share of a processor for this time.
+/// The engines are at rest if they use less than this share of a processor for this time. Three idle managers of
+/// Docker Swarm use some of it.
 const REST: Duration = Duration::from_millis(250);
-const RESTING_SHARE: f64 = 0.15;
+const RESTING_SHARE: f64 = 0.4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Row {

@@ -125,11 +125,9 @@ fn haproxy(host: &Host) -> Result<Pid> {
     );
     let file = host.namespace().directory().join("haproxy.cfg");
     fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
-    host.spawn(
-        "haproxy",
-        peers::HAPROXY,
-        &["-db", "-f", &file.display().to_string()],
-    )
+    // The scheduler shares processors between sessions, and swarmlet's balancer is not in the client's either.
+    let words = [peers::HAPROXY, "-db", "-f", &file.display().to_string()];
+    host.spawn("haproxy", "setsid", &words)
 }
 
 fn nft(host: &Host, endpoint: SocketAddr, leaving: &str) -> Result<()> {
