@@ -1,13 +1,13 @@
 //! Three networks on two hosts. Each has a client's container and a server on the first host, and a server on the second.
 
-use std::{env, net::Ipv4Addr, thread};
+use std::{env, net::Ipv4Addr};
 
 use anyhow::{Context, Result, anyhow};
-use swarmlet_integration_tests::{Host, Hosts, Pid};
+use swarmlet_integration_tests::{Host, Hosts, Pid, wait_until};
 
 use super::Row;
 use crate::{
-    nodes::{self, SERVER_PORT},
+    nodes::{self, LIMIT, SERVER_PORT},
     testbed::{forget_closed_connections, use_all_ports},
     way::Way,
 };
@@ -48,23 +48,13 @@ impl<'a> Networks<'a> {
         for host in hosts {
             forget_closed_connections(host.namespace().holder())?;
         }
-        Ok(thread::scope(|scope| {
-            let started = [
-                scope.spawn(|| swarmlet(hosts, KERNEL, "--forward kernel")),
-                scope.spawn(|| swarmlet(hosts, RELAY, "")),
-                scope.spawn(|| overlay(hosts)),
-            ];
-            let [kernel, relay, overlay] = started.map(|it| {
-                it.join()
-                    .unwrap_or_else(|_| Err(anyhow!("a thread panicked")))
-            });
-            Self {
-                hosts,
-                kernel,
-                relay,
-                overlay,
-            }
-        }))
+        // One after the other: Docker Swarm can time out while its engine creates other networks.
+        Ok(Self {
+            hosts,
+            overlay: overlay(hosts),
+            kernel: swarmlet(hosts, KERNEL, "--forward kernel"),
+            relay: swarmlet(hosts, RELAY, ""),
+        })
     }
 
     pub(super) fn way(&self, row: Row, place: Place) -> Result<Way> {
@@ -139,8 +129,11 @@ fn overlay(hosts: [&Host; 2]) -> Result<Network> {
     for (name, host) in &members {
         nodes::docker(
             host,
-            &format!("run --detach --network {OVERLAY} --name {name} traffic"),
+            &format!("create --network {OVERLAY} --name {name} traffic"),
         )?;
+        wait_until(LIMIT, name, || {
+            nodes::docker(host, &format!("start {name}")).map(Some)
+        })?;
     }
     let client = prepare(
         members
