@@ -58,8 +58,8 @@ const ALLOWED: [(&str, &[&str]); 19] = [
     ),
 ];
 
-/// Tests of the whole stand above all crates, and nothing depends on them.
-const TOP: &str = "integration-tests";
+/// Tests and benchmarks of the whole stand above all crates, and nothing depends on them.
+const TOP: [&str; 2] = ["integration-tests", "bench"];
 
 #[test]
 fn dependencies_point_one_way() {
@@ -70,7 +70,7 @@ fn dependencies_point_one_way() {
     };
     let members = members(&read("."));
     let mut expected: BTreeSet<_> = ALLOWED.iter().map(|(name, _)| (*name).to_owned()).collect();
-    expected.insert(TOP.to_owned());
+    expected.extend(TOP.map(str::to_owned));
     assert_eq!(members, expected, "a new crate needs a place in the rule");
 
     let found: BTreeMap<_, _> = ALLOWED
