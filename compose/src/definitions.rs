@@ -15,6 +15,9 @@ pub(crate) const DEFAULT_NETWORK: &str = "default";
 /// The key that chooses the kernel path for a network.
 pub(crate) const FORWARD: &str = "x-forward";
 
+/// The key with which a file of Docker Swarm asks for encryption.
+const ENCRYPTED: &str = "driver_opts.encrypted";
+
 const COMMON: [&str; 4] = ["name", "external", "labels", "driver"];
 const NETWORK: [&str; 7] = [
     "internal",
@@ -228,7 +231,8 @@ impl<'a> Definition<'a> {
         if kind == Kind::Network {
             // In the cluster's DNS, a dot separates a service from its network.
             found.name = found.name.replace('.', "-");
-            if let Some(field) = item.entry(FORWARD).filter(|_| found.external) {
+            let settings = [item.entry(FORWARD), item.find(ENCRYPTED)];
+            for field in settings.iter().flatten().filter(|_| found.external) {
                 field.warn("the key has no effect on an external network: set it where the network is created");
             }
         }
@@ -282,7 +286,7 @@ impl<'a> Definition<'a> {
             for field in self.item.entries() {
                 network_setting(&mut spec, &field);
             }
-            let encrypted = self.item.find("driver_opts.encrypted");
+            let encrypted = self.item.find(ENCRYPTED);
             if let Some(option) = encrypted.filter(|_| spec.forward == Forward::Kernel) {
                 option.error(format!(
                     "a network with {FORWARD}: kernel is not encrypted between nodes: remove one of the two keys"

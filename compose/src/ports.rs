@@ -153,6 +153,12 @@ pub(crate) fn without_mapping(service: &Item<'_>, spec: &mut ServiceSpec) {
 }
 
 fn short(text: &str) -> Result<Vec<PortSpec>, String> {
+    if let Some(key) = key_of_option(text) {
+        return Err(format!(
+            "invalid port {text:?}: only the command line takes options after a comma: write the long form, with the \
+             keys published, target and {key}"
+        ));
+    }
     let (ports, protocol_name) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol(protocol_name)?;
     let (rest, target) = ports.rsplit_once(':').unwrap_or(("", ports));
@@ -164,6 +170,13 @@ fn short(text: &str) -> Result<Vec<PortSpec>, String> {
         address,
         ..port(published, target)
     })
+}
+
+/// The key of the long form for the first option in a text such as `80:8080,forward=kernel`.
+fn key_of_option(text: &str) -> Option<&'static str> {
+    let option = text.split(',').nth(1)?.split('=').next()?.trim();
+    KEYS.into_iter()
+        .find(|key| key.strip_prefix("x-") == Some(option))
 }
 
 fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {

@@ -9,6 +9,7 @@ services:
   route: {image: web, ports: [{published: 86, target: 80, x-path: /api, x-forward: kernel}]}
   sends: {image: web, ports: [{published: 87, target: 80, x-proxy-protocol: v2, x-forward: kernel}]}
   accepts: {image: web, ports: [{published: 88, target: 80, x-accept-proxy: 10.0.0.0/8, x-forward: kernel}]}
+  short: {image: web, ports: ["89:80,forward=kernel", "90:80/tcp,path=/api"]}
   app: {image: web, networks: [secret, typo, one, two]}
 networks:
   secret: {x-forward: kernel, driver_opts: {encrypted: ""}}

@@ -9,5 +9,5 @@ services:
     ports:
       - {published: 80, target: 8080, x-foward: kernel}
 networks:
-  shared: {external: true, x-forward: proxy}
+  shared: {external: true, x-forward: proxy, driver_opts: {encrypted: ""}}
   typo: {x-foward: kernel}

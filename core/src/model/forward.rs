@@ -167,6 +167,12 @@ mod tests {
     }
 
     #[test]
+    fn an_address_that_no_path_accepts_is_not_blamed_on_the_kernel_path() {
+        let error = validated(|port| port.address = "10.0.0.1".parse().ok()).unwrap_err();
+        assert!(error.contains("expected a loopback address"), "{error}");
+    }
+
+    #[test]
     fn only_the_exact_texts_are_read() {
         for forward in [Forward::Proxy, Forward::Kernel] {
             assert_eq!(forward.to_string().parse(), Ok(forward));

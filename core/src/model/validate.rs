@@ -386,7 +386,6 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
                 port.published
             ));
         }
-        port.validate_forward()?;
         if let Some(address) = port.address.filter(|address| !address.is_loopback()) {
             return invalid(format!(
                 "port {} cannot be published at {address}: expected a loopback address such as 127.0.0.1, or none; \
@@ -394,6 +393,7 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
                 port.published
             ));
         }
+        port.validate_forward()?;
         let has_proxy = port.proxy_protocol.is_some() || !port.options.accept_proxy.is_empty();
         if port.protocol == Protocol::Udp && (has_proxy || port.options.tls.is_some()) {
             return invalid(format!(

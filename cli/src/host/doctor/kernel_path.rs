@@ -22,6 +22,7 @@ pub(super) async fn look(client: &Client) -> Vec<Finding> {
 }
 
 /// One finding for each port and network. A service has one only if it falls back for another reason than its network.
+/// Those that fall back in the same way, and need the same remedy, share one.
 fn findings(status: &KernelPathStatus) -> Vec<Finding> {
     let chosen = status.listeners.iter().filter(|it| !it.service.is_empty());
     let listeners = chosen.filter(|listener| {
@@ -30,29 +31,39 @@ fn findings(status: &KernelPathStatus) -> Vec<Finding> {
         let own = &listener.forwarding;
         network.is_none_or(|network| !own.remedy.is_empty() && *own != network.forwarding)
     });
-    let listeners = listeners.map(|listener| {
-        let what = format!(
-            "{} of service {}",
-            kernel_listener(listener),
-            listener.service
-        );
-        finding(&what, &listener.forwarding)
+    let listeners = listeners.map(|it| {
+        let what = format!("{} of service {}", kernel_listener(it), it.service);
+        (what, &it.forwarding)
     });
     let networks = status.networks.iter();
-    let networks = networks.map(|it| finding(&format!("network {}", it.name), &it.forwarding));
-    listeners.chain(networks).collect()
+    let networks = networks.map(|it| (format!("network {}", it.name), &it.forwarding));
+    let mut groups: Vec<(String, &Forwarding, usize)> = Vec::new();
+    for (what, forwarding) in listeners.chain(networks) {
+        match groups.iter_mut().find(|(_, other, _)| *other == forwarding) {
+            Some((.., more)) if !forwarding.remedy.is_empty() => *more += 1,
+            _ => groups.push((what, forwarding, 0)),
+        }
+    }
+    let groups = groups.into_iter();
+    groups
+        .map(|(what, forwarding, more)| finding(&what, forwarding, more))
+        .collect()
 }
 
-fn finding(what: &str, forwarding: &Forwarding) -> Finding {
+fn finding(what: &str, forwarding: &Forwarding, more: usize) -> Finding {
     let Forwarding {
         path,
         reason,
         remedy,
     } = forwarding;
+    let others = match more {
+        0 => String::new(),
+        _ => format!(", like {more} more in `swarmlet lb status`"),
+    };
     let found = match path {
         Path::Kernel => format!("{what} uses the kernel path"),
-        Path::Unused => format!("{what}: {reason}"),
-        Path::Proxy | Path::Relay => format!("{what} uses the {path}: {reason}"),
+        Path::Unused => format!("{what}{others}: {reason}"),
+        Path::Proxy | Path::Relay => format!("{what} uses the {path}{others}: {reason}"),
     };
     match remedy.is_empty() {
         true => Finding::ok(SUBJECT, found),
@@ -83,6 +94,9 @@ mod tests {
             "listeners": [
                 listener(None, "web", "kernel", "", ""),
                 listener(None, "new", "proxy", "a release", ""),
+                listener(None, "one", "proxy", "closed", "open it"),
+                listener(None, "two", "proxy", "closed", "open it"),
+                listener(None, "too", "kernel", "", ""),
                 listener(Some("back"), "fine", "kernel", "", ""),
                 listener(Some("back"), "db", "relay", "closed", "open it"),
                 listener(Some("back"), "api", "relay", "a policy", "change it"),
@@ -97,6 +111,11 @@ mod tests {
                 Level::Ok,
                 "port 80 of service new uses the proxy: a release",
             ),
+            (
+                Level::Warning,
+                "port 80 of service one uses the proxy, like 1 more in `swarmlet lb status`: closed",
+            ),
+            (Level::Ok, "port 80 of service too uses the kernel path"),
             (
                 Level::Warning,
                 "10.208.0.9:80 in back of service api uses the relay: a policy",

@@ -159,7 +159,9 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     }
     findings.push(session(&diagnosis));
     findings.extend(balancer(&diagnosis));
-    findings.extend(kernel_path::look(client).await);
+    let of_kernel_path = kernel_path::look(client).await;
+    let has_kernel_remedy = of_kernel_path.iter().any(|it| !it.remedy.is_empty());
+    findings.extend(of_kernel_path);
     let mut known = Vec::new();
     for problem in diagnosis.problems {
         match read::<_, NodeProblem>(problem) {
@@ -188,13 +190,20 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     for found in here.iter().chain(&elsewhere) {
         let kind = &found.problem.kind;
         let (what, remedy) = (kind.what(&found.at), kind.remedy(&found.at));
+        let elsewhere = own.as_ref() != Some(&found.at.node);
         let finding = match kind {
-            // The proxy and the relay forward these connections.
-            ProblemKind::Impaired(it) if it.duty == Duty::KERNEL_PATH => Finding::warning,
+            ProblemKind::Impaired(it) if it.duty == Duty::KERNEL_PATH => {
+                // Its remedy is to run this command here.
+                if has_kernel_remedy && !elsewhere {
+                    continue;
+                }
+                // The proxy and the relay forward these connections.
+                Finding::warning
+            }
             _ => Finding::problem,
         };
         findings.push(Finding {
-            elsewhere: own.as_ref() != Some(&found.at.node),
+            elsewhere,
             ..finding(kind.name(), what, remedy)
         });
     }

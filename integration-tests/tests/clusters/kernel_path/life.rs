@@ -140,6 +140,8 @@ fn a_closed_port_is_explained(cluster: &Cluster) -> Result<()> {
         "{found}"
     );
     wait_until(LATER, "an alarm", || Ok(has_alarm()?.then_some(())))?;
+    let found = doctor(worker)?;
+    ensure!(!found.contains("doctor` on the node"), "{found}");
     cluster.hosts.open_ports()?;
     all_use(cluster, "ng", "kernel")?;
     wait_until(LATER, "the end of the alarm", || {
