@@ -54,15 +54,15 @@ pub(crate) fn measure(session: &mut Session, instead: &Instead) -> Result<()> {
         let hosts = start(session, 4)?;
         return images::measure(session, &hosts, large);
     }
-    let mut on_new_hosts = |table, measure: fn(&mut Session, &Hosts) -> Result<()>| {
-        session.part(table, |session| {
-            let hosts = start(session, 3)?;
-            measure(session, &hosts)
-        });
-    };
-    on_new_hosts(scaling::TABLE, scaling::measure);
-    on_new_hosts(story::TABLE, story::measure);
-    on_new_hosts(rest::TABLE, rest::measure);
+    session.part(scaling::TABLE, |session| {
+        let hosts = start(session, 3)?;
+        scaling::measure(session, &hosts)
+    });
+    session.part(story::TABLE, story::measure);
+    session.part(rest::TABLE, |session| {
+        let hosts = start(session, 3)?;
+        rest::measure(session, &hosts)
+    });
     Ok(())
 }
 

@@ -19,9 +19,9 @@ use crate::{
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
 /// The host's TCP stack receives two segments for each of the client's if a proxy carries the connections, and only
-/// heartbeats if the kernel does. These limits allow 1 % of the traffic to take the proxy.
+/// heartbeats if the kernel does. Besides these, which come in bursts, 1 % of the traffic may take the proxy.
 const MOST_SEGMENTS: f64 = 0.02;
-const HEARTBEATS_PER_SECOND: f64 = 200.0;
+const HEARTBEATS_PER_SECOND: f64 = 700.0;
 const LEAST_SEGMENTS: f64 = 0.5;
 
 /// What the client does.
@@ -231,6 +231,7 @@ mod tests {
     fn the_segments_of_the_host_reveal_a_proxy() {
         let check = |client, host| carrier(client, host, Duration::from_secs(1));
         assert_eq!(check(50_000, 40), Some(Carrier::Kernel));
+        assert_eq!(check(5_000, 520), Some(Carrier::Kernel));
         assert_eq!(check(50_000, 100_000), Some(Carrier::Proxy));
         // A twentieth of the connections took the proxy.
         assert_eq!(check(50_000, 5_000), None);

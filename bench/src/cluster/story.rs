@@ -6,13 +6,14 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Host, Hosts, wait_until};
+use swarmlet_integration_tests::{Host, Hosts, Image, wait_until};
 
 use super::{
     engine::running,
     system::{LIMIT, System},
 };
 use crate::{
+    peers,
     session::{Comparison, Session},
     table::{Figure, Sample},
 };
@@ -25,7 +26,7 @@ const REST: Duration = Duration::from_secs(1);
 /// Number of replicas when a host is lost.
 const SPREAD: usize = 6;
 
-pub(super) fn measure(session: &mut Session, hosts: &Hosts) -> Result<()> {
+pub(super) fn measure(session: &mut Session) -> Result<()> {
     let comparison = Comparison {
         name: TABLE,
         about: "Seconds from a command or a fault until its effect.",
@@ -33,12 +34,17 @@ pub(super) fn measure(session: &mut Session, hosts: &Hosts) -> Result<()> {
         ratios: &[(System::Swarmlet, System::Swarm)],
         rounds: session.few_rounds(),
     };
+    let mut version = None;
     session.compare(&comparison, |system| {
-        let told = tell(hosts, system);
-        system.leave(hosts)?;
-        hosts.reset()?;
-        told
-    })
+        // A killed engine leaves endpoints of Docker Swarm behind, so its host cannot be reset.
+        let hosts = Hosts::start(3, &Image::whoami()?)?;
+        version = Some(peers::engine_version(&hosts[0])?);
+        tell(&hosts, system)
+    })?;
+    if let Some(version) = version {
+        session.uses(version);
+    }
+    Ok(())
 }
 
 /// Runs all measurements of one system on fresh hosts.

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
 use swarmlet_integration_tests::{Host, Hosts, Output, Signal, swarmlet_binary};
 
@@ -122,22 +122,6 @@ impl System {
             }
             Self::Swarm => host.signal(host.engine().dockerd()?, Signal::KILL),
         }
-    }
-
-    /// Removes all hosts from the cluster.
-    pub(crate) fn leave(self, hosts: &Hosts) -> Result<()> {
-        if self == Self::Swarmlet {
-            // Resetting the hosts ends everything except the engine.
-            return Ok(());
-        }
-        for host in hosts {
-            hosts.connect(host)?;
-            host.restart_engine()?;
-            let left = host.docker(&["swarm", "leave", "--force"])?;
-            let gone = left.stderr.contains("not part of a swarm");
-            ensure!(left.code == Some(0) || gone, "{left:?}");
-        }
-        Ok(())
     }
 
     fn nodes(self, host: &Host) -> Result<Vec<Value>> {
