@@ -141,7 +141,8 @@ fn a_closed_port_is_explained(cluster: &Cluster) -> Result<()> {
     );
     wait_until(LATER, "an alarm", || Ok(has_alarm()?.then_some(())))?;
     let found = doctor(worker)?;
-    ensure!(!found.contains("doctor` on the node"), "{found}");
+    let is_own_alarm = |line: &str| line.contains("impaired") && line.contains(worker.name());
+    ensure!(!found.lines().any(is_own_alarm), "{found}");
     cluster.hosts.open_ports()?;
     all_use(cluster, "ng", "kernel")?;
     wait_until(LATER, "the end of the alarm", || {
