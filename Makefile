@@ -85,7 +85,7 @@ mutants: ## Makes small changes to the code and lists those that no test notices
 		-- $(if $(filter lb lb/%,$(PACKAGE) $(FILE)),--lib)
 
 kernel-program: ## Compiles the BPF object of the kernel path after a change of its C source; needs clang-14 and libbpf-dev.
-	kernel-path/program/build
+	network/kernel-path/program/build
 
 generate: ## Generates the code of the messages and docs/commands.md again, after a change of a .proto file, a setting or a flag.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen
@@ -116,13 +116,14 @@ RUN = CARGO='$(CARGO)' integration-tests/run-tests
 BUILD = $(CARGO) build --workspace --locked --exclude swarmlet-bench
 
 # Test targets are found by their files, so each new one belongs to a suite.
+CRATES := $(shell sed -n '/^members = /{s/.*\[//;s/[]",]//g;p}' Cargo.toml)
 test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests/*.rs) $(1:%=%/tests/*/main.rs)))))
-SCENARIO_TESTS = $(call test_names,compose core proto)
+SCENARIO_TESTS = $(call test_names,compat/compose core proto)
 # Tests of routes, rules and BPF programs. They need root, and programs that install-prerequisites installs.
 NAMESPACE_TESTS = steering kernel containers packets
 # The tests in docker need an engine, which test-docker starts for them. Those in s3_servers need their servers.
 CRATE_TESTS = $(filter-out docker s3_servers $(NAMESPACE_TESTS) $(SCENARIO_TESTS),\
-	$(call test_names,$(filter-out integration-tests,$(patsubst %/tests,%,$(wildcard */tests)))))
+	$(call test_names,$(filter-out integration-tests,$(CRATES))))
 HOST_TESTS = $(filter-out machines,$(call test_names,integration-tests))
 
 # One test on hosts for each promise of the README. `make test` runs these, and `make test-long` all others.
@@ -272,6 +273,6 @@ bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the sam
 	$(BENCH)
 
 bench-binaries:
-	bench/install-bench-prerequisites
+	integration-tests/bench/install-bench-prerequisites
 	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
 	$(CARGO) build --workspace --locked --bin bench --bin test-reaper

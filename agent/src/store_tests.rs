@@ -226,7 +226,7 @@ fn nothing_kept_is_no_error_and_wiping_it_neither() {
 fn the_files_of_every_release_open_whole() {
     for format in ["format-1", "format-2"] {
         let dir = tempfile::tempdir().unwrap();
-        let archive = format!("../releases/state/{format}.tar.gz");
+        let archive = format!("../integration-tests/releases/state/{format}.tar.gz");
         let mut tar = std::process::Command::new("tar");
         let unpacked = tar.args(["-xzf", &archive, "-C"]).arg(dir.path()).status();
         assert!(unpacked.unwrap().success());

@@ -1,4 +1,4 @@
-//! Opens the files that released programs have stored (`releases/record-state`). No test here makes a connection, so the
+//! Opens the files that released programs have stored (`integration-tests/releases/record-state`). No test here makes a connection, so the
 //! certificates in these files may expire.
 
 use std::fs;
@@ -20,7 +20,7 @@ use crate::layout::Layout;
 
 /// Every archive, unpacked.
 fn releases() -> Vec<(PathBuf, TempDir)> {
-    let archives = fs::read_dir("../releases/state").unwrap();
+    let archives = fs::read_dir("../integration-tests/releases/state").unwrap();
     let unpack = |archive: PathBuf| {
         let dir = tempfile::tempdir().unwrap();
         let mut tar = Process::new("tar");

@@ -9,7 +9,7 @@
 mod authority;
 mod dns;
 mod host;
-#[path = "../../bpf/tests/isolated/mod.rs"]
+#[path = "../bpf/tests/isolated/mod.rs"]
 mod isolated;
 mod process;
 #[path = "../../integration-tests/src/time_limit.rs"]

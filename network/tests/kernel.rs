@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod host;
-#[path = "../../bpf/tests/isolated/mod.rs"]
+#[path = "../bpf/tests/isolated/mod.rs"]
 mod isolated;
 #[path = "../../integration-tests/src/time_limit.rs"]
 mod time_limit;

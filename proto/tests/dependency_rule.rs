@@ -14,23 +14,23 @@ const ALLOWED: [(&str, &[&str]); 19] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
-    ("archive", &[]),
-    ("http-client", &[]),
-    ("aws/fake", &[]),
-    ("aws", &["core", "http-client", "aws-fake"]),
+    ("lib/archive", &[]),
+    ("lib/http-client", &[]),
+    ("lib/aws/fake", &[]),
+    ("lib/aws", &["core", "http-client", "aws-fake"]),
     (
         "manager",
         &["core", "archive", "proto", "aws", "http-client"],
     ),
-    ("registry", &["core"]),
-    ("builder", &["core", "proto"]),
+    ("lib/registry", &["core"]),
+    ("lib/builder", &["core", "proto"]),
     (
         "agent",
         &["core", "archive", "proto", "registry", "aws", "builder"],
     ),
     ("lb", &[]),
-    ("bpf", &[]),
-    ("kernel-path", &[]),
+    ("network/bpf", &[]),
+    ("network/kernel-path", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
     (
         "daemon",
@@ -47,8 +47,8 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "docker-api",
         ],
     ),
-    ("docker-api", &["core", "proto"]),
-    ("compose", &["core"]),
+    ("compat/docker-api", &["core", "proto"]),
+    ("compat/compose", &["core"]),
     (
         "cli",
         &[
@@ -59,7 +59,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
 ];
 
 /// Tests and benchmarks of the whole stand above all crates, and nothing depends on them.
-const TOP: [&str; 2] = ["integration-tests", "bench"];
+const TOP: [&str; 2] = ["integration-tests", "integration-tests/bench"];
 
 #[test]
 fn dependencies_point_one_way() {

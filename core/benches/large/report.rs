@@ -1,6 +1,6 @@
 //! Where the figures go, and what they are figures of.
 
-#[path = "../../../bench/src/machine.rs"]
+#[path = "../../../integration-tests/bench/src/machine.rs"]
 mod machine;
 
 use std::io::{self, Write as _};

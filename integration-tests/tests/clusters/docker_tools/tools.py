@@ -13,7 +13,7 @@ import unittest
 import urllib.parse
 
 SOCKET = os.environ["DOCKER_HOST"].removeprefix("unix://")
-EVERY_FIELD = pathlib.Path(__file__).parents[4] / "docker-api/src/spec/every-field.json"
+EVERY_FIELD = pathlib.Path(__file__).parents[4] / "compat/docker-api/src/spec/every-field.json"
 PORT_LABEL = "traefik.http.services.web.loadbalancer.server.port"
 
 STACK = f"""

@@ -12,8 +12,8 @@ use time::macros::format_description;
 use crate::Shared;
 use crate::account::Account;
 
-const HOST_POLICY: &str = include_str!("../../../docs/aws/host-policy.json");
-const CI_POLICY: &str = include_str!("../../../docs/aws/ci-policy.json");
+const HOST_POLICY: &str = include_str!("../../../../docs/aws/host-policy.json");
+const CI_POLICY: &str = include_str!("../../../../docs/aws/ci-policy.json");
 
 /// How far the time of a signature may be off.
 const TOLERANCE: time::Duration = time::Duration::minutes(5);

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use crate::account::{Account, Invocation, LIFECYCLE, Target};
 
-const DOCUMENT: &str = include_str!("../../../docs/aws/deploy-document.json");
+const DOCUMENT: &str = include_str!("../../../../docs/aws/deploy-document.json");
 
-const RESTORE_POLICY: &str = include_str!("../../../docs/aws/restore-policy.json");
+const RESTORE_POLICY: &str = include_str!("../../../../docs/aws/restore-policy.json");
 
 /// The KMS key of a `SecureString` that names none.
 const DEFAULT_KEY: &str = "alias/aws/ssm";

@@ -1,4 +1,4 @@
-//! The store against the fake of AWS and against files. `aws/tests/s3_servers` has real servers.
+//! The store against the fake of AWS and against files. `lib/aws/tests/s3_servers` has real servers.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};

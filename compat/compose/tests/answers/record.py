@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records what `docker compose config` makes of generated env files, overrides and variables.
 
-    compose/tests/answers/record.py docker compose > compose/tests/answers/cases.jsonl
+    compat/compose/tests/answers/record.py docker compose > compat/compose/tests/answers/cases.jsonl
 
 The arguments are the command of Compose, which needs no engine for this. The first line of the output has its version,
 and each other line has one case. Inputs that Compose refuses are left out, and so are the differences that

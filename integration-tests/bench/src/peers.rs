@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{Host, swarmlet_binary};
 
-/// Those of Debian sid, where `bench/install-bench-prerequisites` unpacks them.
+/// Those of Debian sid, where `integration-tests/bench/install-bench-prerequisites` unpacks them.
 pub(crate) const HAPROXY: &str = "/var/cache/swarmlet-tests/peers/haproxy";
 pub(crate) const NGINX: &str = "/var/cache/swarmlet-tests/peers/nginx";
 pub(crate) const NGINX_STREAM: &str =
@@ -14,7 +14,7 @@ pub(crate) const NGINX_STREAM: &str =
 /// The line of a program's output that begins like this.
 pub(crate) fn version(program: &str, flag: &str, beginning: &str) -> Result<String> {
     let text = output(Command::new(program).arg(flag))
-        .context("a program is missing: run bench/install-bench-prerequisites")?;
+        .context("a program is missing: run integration-tests/bench/install-bench-prerequisites")?;
     let line = text.lines().find(|line| line.starts_with(beginning));
     let line = line.with_context(|| format!("{program} {flag} printed no version: {text}"))?;
     // HAProxy appends the address of its site.

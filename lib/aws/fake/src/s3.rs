@@ -13,7 +13,7 @@ use crate::account::Account;
 use crate::bucket::{Bucket, Fault, Unfinished};
 use crate::gate::{date, hash, is_timely, signer_of};
 
-const POLICY: &str = include_str!("../../../docs/aws/backup-policy.json");
+const POLICY: &str = include_str!("../../../../docs/aws/backup-policy.json");
 
 /// Every part but the last one must have this size.
 const MIN_PART_BYTES: usize = 5 << 20;
