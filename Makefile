@@ -78,7 +78,7 @@ fuzz: ## Random requests for the Docker API, then each target of the balancer fo
 PACKAGE = core
 SHARD = 0/50
 
-mutants: ## Makes small changes to the code and lists those that no test notices (PACKAGE=lb, SHARD=1/50, FILE=core/src/clock.rs).
+mutants: ## Makes small changes to the code and lists those that no test notices (PACKAGE=lb, SHARD=1/50, FILE=core/src/nodes/clock.rs).
 	@command -v cargo-mutants >/dev/null || $(CARGO) install cargo-mutants --locked
 	$(CARGO) mutants --output $(TARGET_DIR) \
 		$(if $(FILE),--workspace --file $(FILE),--package swarmlet-$(PACKAGE) --sharding round-robin --shard $(SHARD)) \

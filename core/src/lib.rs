@@ -61,67 +61,38 @@
 #[cfg(test)]
 extern crate self as swarmlet_core;
 
-pub mod admission;
 pub mod apply;
-pub mod autoscale;
-pub mod backup_schedule;
-pub mod backup_sets;
-pub mod certificates;
 pub mod changed;
-pub mod check;
-pub mod cleanup;
-pub mod clock;
 pub mod command;
-pub mod condition;
-pub mod data_warnings;
+mod data;
 mod deadline;
 pub mod decision;
-pub mod defaults;
-pub mod deployment;
-pub mod diagnosis;
-pub mod difference;
-pub mod divergence;
-pub mod drain;
-pub mod edit;
-pub mod endpoints;
-pub mod evacuation;
-pub mod events;
-pub mod exec;
-pub mod files;
-pub mod images;
 pub mod invariants;
-pub mod leader;
-pub mod liveness;
-pub mod logs;
 pub mod model;
 pub mod moment;
-pub mod networks;
-pub mod notices;
-pub mod notifications;
-pub mod one_off;
-pub mod operations;
-pub mod orchestrator;
-pub mod plan;
-pub mod private_ports;
+mod nodes;
+mod observe;
 pub mod random;
-pub mod rebalance;
-pub mod recovery;
-pub mod redirects;
-pub mod rejoin;
-pub mod release;
-mod removal;
-pub mod rerun;
-pub mod restart_policy;
-pub mod restore;
+mod rollout;
 mod rules;
-pub mod scheduler;
 pub mod schema;
-pub mod seats;
 pub mod state;
+mod tasks;
 #[cfg(test)]
 mod testing;
-pub mod triggers;
-pub mod verdict;
-pub mod volumes;
+mod traffic;
 
+pub use data::{
+    backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files, images, operations,
+    restore, volumes,
+};
 pub use deadline::next_deadline;
+pub use nodes::{clock, diagnosis, divergence, leader, liveness, notices, recovery, rejoin, seats};
+pub use observe::{condition, events, exec, logs, notifications};
+pub use rollout::{admission, defaults, deployment, difference, edit, plan, release, verdict};
+use tasks::removal;
+pub use tasks::{
+    autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy, scheduler,
+    triggers,
+};
+pub use traffic::{certificates, endpoints, networks, private_ports, redirects};

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -60,6 +61,9 @@ const ALLOWED: [(&str, &[&str]); 19] = [
 
 /// Tests and benchmarks of the whole stand above all crates, and nothing depends on them.
 const TOP: [&str; 2] = ["integration-tests", "integration-tests/bench"];
+
+/// Folders of `core` that only group modules. Their modules are exported, and checked, as if they were at the top.
+const GROUPS: [&str; 6] = ["data", "nodes", "observe", "rollout", "tasks", "traffic"];
 
 #[test]
 fn dependencies_point_one_way() {
@@ -167,6 +171,8 @@ fn folders_of_a_crate_do_not_depend_on_each_other_in_a_circle() {
     let manager = Modules::read(&source, &source);
     assert!(manager.uses["leader"].contains("node_report"));
     assert!(manager.folders.contains("leader"));
+    let source = root.join("core/src");
+    assert!(Modules::read(&source, &source).uses["deployment"].contains("verdict"));
 }
 
 #[test]
@@ -197,11 +203,17 @@ impl Modules {
     /// `source` is the top folder of the crate.
     fn read(source: &Path, folder: &Path) -> Self {
         let parents = folder.strip_prefix(source).unwrap().iter();
+        let is_core = source.ends_with("core/src");
+        let is_group = |name: &OsStr| is_core && GROUPS.iter().any(|group| name == *group);
+        let parents = parents.skip_while(|name| is_group(name));
         let parents = String::from_iter(parents.map(|name| format!("{}::", name.display())));
         let mut modules = Self::default();
         for file in files(folder) {
             let path = file.strip_prefix(folder).unwrap().with_extension("");
-            let names: Vec<_> = path.iter().map(|name| name.to_str().unwrap()).collect();
+            let names = path
+                .iter()
+                .skip_while(|name| folder == source && is_group(name));
+            let names: Vec<_> = names.map(|name| name.to_str().unwrap()).collect();
             let module = names[0].to_owned();
             if matches!(names[..], ["lib" | "main" | "mod"] | ["bin", ..]) {
                 continue;

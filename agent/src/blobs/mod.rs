@@ -1,4 +1,4 @@
-//! The node's store of blobs. `core/src/images/mod.rs` has the design.
+//! The node's store of blobs. `core/src/data/images/mod.rs` has the design.
 //!
 //! A blob is one file, named by its digest. It gets this name only once it is verified and on the disk; until then the
 //! name ends in `.part`. The node decides nothing: managers bring blobs and name those to remove (`requests.rs`).

@@ -1,4 +1,4 @@
-//! Reads and writes the directories of volumes for a manager. `core/src/operations/mod.rs` has the design.
+//! Reads and writes the directories of volumes for a manager. `core/src/data/operations/mod.rs` has the design.
 //!
 //! Incoming data is staged in a second volume of the engine, `swarmlet-staging-OPERATION-NAME`. It is on the right file
 //! system, users can see it, and the real volume does not exist before its data is complete.

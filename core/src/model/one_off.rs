@@ -1,4 +1,4 @@
-//! Commands that run once with the settings of a service. `core/src/one_off/mod.rs` has the design.
+//! Commands that run once with the settings of a service. `core/src/tasks/one_off/mod.rs` has the design.
 
 use serde::Serialize;
 

@@ -5,7 +5,7 @@
 //!
 //! Such data needs two more rules. A task that must leave its node stops before its replacement starts, and an
 //! unhealthy task counts as failed only once its container has stopped. A node that is down is waited for only while its
-//! host answers (`core/src/scheduler/writers.rs`).
+//! host answers (`core/src/tasks/scheduler/writers.rs`).
 
 use super::container::TaskSpec;
 use super::mode::ServiceMode;

@@ -3,7 +3,7 @@
 //! The state records which node has the data of each named local volume. `apply` writes this when it assigns the first
 //! task with the volume (`core/src/apply/volume.rs`), and accepts no later assignment to another node
 //! (`core/src/rules/volume.rs`). The scheduler places tasks by the same rule, and explains what they wait for
-//! (`core/src/scheduler/volumes.rs`). Only a user's command removes the record. `core/src/volumes/mod.rs` describes how
+//! (`core/src/tasks/scheduler/volumes.rs`). Only a user's command removes the record. `core/src/data/volumes/mod.rs` describes how
 //! the reports of nodes complete it.
 
 use serde::Serialize;

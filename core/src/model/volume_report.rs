@@ -1,4 +1,4 @@
-//! The named volumes that the engine of a node really has. `core/src/volumes/mod.rs` describes how they are used.
+//! The named volumes that the engine of a node really has. `core/src/data/volumes/mod.rs` describes how they are used.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Carries out pushes, copies and fetches of blobs. `core/src/images/mod.rs` has the design.
+//! Carries out pushes, copies and fetches of blobs. `core/src/data/images/mod.rs` has the design.
 //!
 //! The leader answers the calls about names (`service.rs`) and keeps the copies (`keeper.rs`). Any manager moves data
 //! (`data.rs`), always by one function: `copy` in `transfer.rs`.

@@ -1,4 +1,4 @@
-//! Carries out backups, restores and moves of volumes. `core/src/operations/mod.rs` has the design.
+//! Carries out backups, restores and moves of volumes. `core/src/data/operations/mod.rs` has the design.
 //!
 //! ```text
 //! backup    node ══ tar ══▶ this manager: compress, encrypt ══▶ client, or bucket

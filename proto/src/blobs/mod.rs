@@ -1,4 +1,4 @@
-//! Blobs: their format on disks and in streams, and the client that pushes them. `core/src/images/mod.rs` has the design.
+//! Blobs: their format on disks and in streams, and the client that pushes them. `core/src/data/images/mod.rs` has the design.
 //!
 //! To push an image: optionally ask what is [`missing`], [`send`] the blobs, and [`register`] the image. A directory needs
 //! only [`send`].

@@ -1,6 +1,6 @@
 //! `image push/ls/rm/prune`, and the builds of `stack deploy`.
 //!
-//! The crate `swarmlet-builder` gets an image out of an engine, and `core/src/images/mod.rs` describes what the cluster
+//! The crate `swarmlet-builder` gets an image out of an engine, and `core/src/data/images/mod.rs` describes what the cluster
 //! does with it.
 
 mod engine;

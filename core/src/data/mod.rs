@@ -1,0 +1,12 @@
+//! Volumes, backups, images and files: where they are, and how long they stay.
+
+pub mod backup_schedule;
+pub mod backup_sets;
+pub mod cleanup;
+pub mod data_warnings;
+pub mod evacuation;
+pub mod files;
+pub mod images;
+pub mod operations;
+pub mod restore;
+pub mod volumes;

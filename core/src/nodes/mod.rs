@@ -1,0 +1,11 @@
+//! Which nodes are alive, which are managers, and what is wrong with them.
+
+pub mod clock;
+pub mod diagnosis;
+pub mod divergence;
+pub mod leader;
+pub mod liveness;
+pub mod notices;
+pub mod recovery;
+pub mod rejoin;
+pub mod seats;

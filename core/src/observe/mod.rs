@@ -1,0 +1,7 @@
+//! What users see of a cluster.
+
+pub mod condition;
+pub mod events;
+pub mod exec;
+pub mod logs;
+pub mod notifications;

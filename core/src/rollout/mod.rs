@@ -1,0 +1,10 @@
+//! How a change of a specification is checked, carried out and judged.
+
+pub mod admission;
+pub mod defaults;
+pub mod deployment;
+pub mod difference;
+pub mod edit;
+pub mod plan;
+pub mod release;
+pub mod verdict;

@@ -1,0 +1,13 @@
+//! Which tasks exist, where they run, and when they stop.
+
+pub mod autoscale;
+pub mod check;
+pub mod drain;
+pub mod one_off;
+pub mod orchestrator;
+pub mod rebalance;
+pub(crate) mod removal;
+pub mod rerun;
+pub mod restart_policy;
+pub mod scheduler;
+pub mod triggers;
