@@ -7,7 +7,6 @@
 
 use std::{
     net::SocketAddr,
-    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -26,17 +25,14 @@ use super::faulty::{Call, Fault, Faults, Rule};
 use crate::{run::Config, table::Endpoint};
 use seed::seed;
 use support::{
-    Backend, Mesh, assert_reset, fetch, keyed, listener, own_ip, own_port, ready, soon,
-    time_limit::within, until,
+    Backend, Mesh, assert_reset, fetch, keyed, listener, outside::passed_in_own_process, own_ip,
+    own_port, ready, soon, time_limit::within, until,
 };
 
 #[path = "../../../integration-tests/src/seed.rs"]
 mod seed;
 #[path = "../../tests/support/mod.rs"]
 mod support;
-
-/// Set for a process that runs one test alone.
-const ALONE: &str = "FAULTS_ALONE";
 
 /// A balancer that lives with the faults; the test itself does not. For tests
 /// with one thread: it is the one that starts the balancer.
@@ -271,24 +267,8 @@ async fn a_reset_that_a_pipe_meets_is_passed_on() {
 /// own, too.
 #[tokio::test]
 async fn a_kernel_that_runs_out_of_everything_costs_connections_and_nothing_else() {
-    if std::env::var_os(ALONE).is_some() {
-        return out_of_everything().await;
-    }
-    let name =
-        "syscall::tests::a_kernel_that_runs_out_of_everything_costs_connections_and_nothing_else";
-    let alone = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--nocapture"])
-        .env(ALONE, "yes")
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&alone.stdout);
-    let errors = String::from_utf8_lossy(&alone.stderr);
-    assert!(alone.status.success(), "{text}{errors}");
-    assert!(text.contains("1 passed"), "{text}");
-    // The runner must see whether the child was late.
-    eprint!("{errors}");
-    for line in text.lines().filter(|line| line.starts_with("of ")) {
-        println!("{line}");
+    if !passed_in_own_process() {
+        out_of_everything().await;
     }
 }
 
@@ -324,7 +304,7 @@ async fn out_of_everything() {
         }
         round += 1;
     }
-    println!("of {} connections {broken} were broken off", round * 30);
+    eprintln!("of {} connections {broken} were broken off", round * 30);
     assert!(whole > 0 && broken > 0, "{whole} and {broken}");
 
     faults.end();

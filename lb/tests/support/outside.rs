@@ -19,6 +19,9 @@ use super::{own_ip, until};
 const CONTROL: &str = "OUTSIDE_CONTROL";
 const INGRESS: &str = "OUTSIDE_INGRESS";
 
+/// Set for a process that runs one test alone.
+const ALONE: &str = "OUTSIDE_ALONE";
+
 /// The balancer's process, which ends with this.
 pub(crate) struct Outside(Child);
 
@@ -87,6 +90,24 @@ pub(crate) fn this_test() -> Command {
     command.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
     command.stdout(Stdio::null());
     command
+}
+
+/// Runs the current test alone in a new process, and panics unless it passes there. In that process, returns `false`.
+pub(crate) fn passed_in_own_process() -> bool {
+    if std::env::var_os(ALONE).is_some() {
+        return false;
+    }
+    let mut test = this_test();
+    let output = test.env(ALONE, "yes").stdout(Stdio::piped()).output();
+    let output = output.unwrap();
+    // The runner must see whether the child was late.
+    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && text.contains(" 1 passed"),
+        "{text}"
+    );
+    true
 }
 
 /// In the balancer's process, runs the balancer and then exits. Elsewhere, it returns at once.

@@ -91,7 +91,7 @@ fn assert_steered(listener: &TcpListener, from: Ipv4Addr, to: Ipv4Addr, port: u1
 
 #[test]
 fn only_open_ports_of_the_own_network_are_steered() {
-    isolated("only_open_ports_of_the_own_network_are_steered", || {
+    isolated(|| {
         run("ip route add local 10.208.0.0/15 dev lo");
         let directory = tempfile::tempdir().unwrap();
         let mut steering = Steering::attach(directory.path()).unwrap();
@@ -124,7 +124,7 @@ fn only_open_ports_of_the_own_network_are_steered() {
 
 #[test]
 fn datagrams_are_steered_to_their_own_socket() {
-    isolated("datagrams_are_steered_to_their_own_socket", || {
+    isolated(|| {
         run("ip route add local 10.208.0.0/15 dev lo");
         let directory = tempfile::tempdir().unwrap();
         let mut steering = Steering::attach(directory.path()).unwrap();
@@ -150,7 +150,7 @@ fn datagrams_are_steered_to_their_own_socket() {
 /// Another process continues where this one was killed.
 #[test]
 fn program_outlives_its_process() {
-    isolated("program_outlives_its_process", || {
+    isolated(|| {
         run("ip route add local 10.208.0.0/15 dev lo");
         let directory = tempfile::tempdir().unwrap();
         let relay = listener();
@@ -172,7 +172,7 @@ fn program_outlives_its_process() {
 /// During an upgrade, the program of the other release decides until the new one is complete.
 #[test]
 fn program_of_another_version_is_replaced() {
-    isolated("program_of_another_version_is_replaced", || {
+    isolated(|| {
         run("ip route add local 10.208.0.0/15 dev lo");
         let directory = tempfile::tempdir().unwrap();
         let old_relay = listener();

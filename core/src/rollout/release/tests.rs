@@ -457,7 +457,7 @@ fn a_new_leader_promotes_nothing_before_the_nodes_have_reported() {
 }
 
 #[test]
-fn slow_answers_count_from_twice_the_usual_time() {
+fn answers_count_as_slow_from_twice_the_usual_time() {
     let served = |slower: &[u64]| Served {
         requests: 100,
         errors: 0,

@@ -1,16 +1,18 @@
 //! Runs a test in network and mount namespaces that vanish with it.
 
-use std::env;
 use std::process::Command;
+use std::{env, thread};
 
 const INSIDE: &str = "SWARMLET_TEST_ISOLATED";
 
-/// Runs `body` in new namespaces: the test `name` starts itself there again.
-pub(crate) fn isolated(name: &str, body: impl FnOnce()) {
+/// Runs `body` in new namespaces: the current test starts itself there again.
+pub(crate) fn isolated(body: impl FnOnce()) {
     if env::var_os(INSIDE).is_some() {
         run("ip link set lo up");
         return body();
     }
+    let test = thread::current();
+    let name = test.name().unwrap();
     let output = Command::new("unshare")
         .args(["--net", "--mount", "--"])
         .arg(env::current_exe().unwrap())

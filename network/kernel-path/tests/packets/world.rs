@@ -29,7 +29,7 @@ pub(crate) const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 208, 0, 200);
 
 /// Runs the calling test in a new world.
 pub(crate) fn in_world(test: impl FnOnce(&mut World)) {
-    isolated(thread::current().name().unwrap(), || {
+    isolated(|| {
         network::create();
         let mut world = World {
             host1: Host::start(HOST1),

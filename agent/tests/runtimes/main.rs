@@ -1,0 +1,9 @@
+//! The runtimes with real processes and a real engine.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+mod process;
+mod real_engine;
+mod support;
+#[path = "../../../integration-tests/src/time_limit.rs"]
+mod time_limit;
