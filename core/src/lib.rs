@@ -9,53 +9,23 @@
 //! 1. [`model`]: the objects of a cluster.
 //! 2. [`command`]: every change that can happen to them.
 //! 3. [`apply`]: how a command changes the [`state`], by the frozen rules of `rules`.
+//! 4. [`round`]: the one list of the deciders, which turn a state into commands. A [`decision`] adds the reason.
 //!
-//! Then come the deciders:
+//! The deciders and their support are in six folders:
 //!
-//! - [`orchestrator`] creates, restarts and removes tasks. Its `updater` decides in which order an update replaces
-//!   them.
-//! - [`scheduler`] chooses a node for each task. Its `dependencies` holds back new specifications until other services
-//!   are ready.
-//! - [`one_off`] runs the `pre_start` steps of services, and derives the job of `swarmlet run`.
-//! - [`volumes`] decides where the data of a volume is.
-//! - [`verdict`] decides whether a service runs as specified, and [`deployment`] the same for a whole stack.
-//! - [`release`] decides whether a canary or a blue-green update goes on, or is taken back.
-//! - [`drain`] decides when a task may stop.
-//! - [`operations`] decides the phases of backups, restores and moves of volumes.
-//! - [`rebalance`] decides which tasks move.
-//! - [`liveness`] decides which nodes are ready, unknown or down.
-//! - [`seats`] decides which nodes are managers, and [`notices`] what happens to hosts that go away.
-//! - [`evacuation`] decides where the volumes of a terminating host move.
-//! - [`autoscale`] decides how many tasks a service needs.
-//! - [`triggers`] decides when a job with a schedule runs.
-//! - [`networks`] creates the network of services that name none.
-//! - [`files`] removes old versions of secrets and configs.
-//! - [`certificates`] decides when to order and to renew the certificates of published names.
-//! - [`notifications`] decides which failures the leader posts to the user's URL, and when.
-//! - [`backup_schedule`] decides when to make a backup, and [`backup_sets`] which ones stay.
-//! - [`rejoin`] removes the old entries of machines that joined again.
-//! - [`endpoints`] derives the routing table for published ports.
+//! | folder | modules |
+//! |---|---|
+//! | `tasks` | [`orchestrator`] creates, restarts and replaces tasks, [`scheduler`] places them, and [`drain`] says when they may stop. [`one_off`] has steps and `run`, and [`triggers`] schedules. [`autoscale`] and [`rebalance`] follow the load. |
+//! | `rollout` | [`edit`] changes a specification, and [`admission`] checks it. [`release`] judges a canary or a blue-green update, [`verdict`] a service, and [`deployment`] a stack. |
+//! | `nodes` | [`liveness`] says which nodes are ready, [`diagnosis`] what is wrong with them, and [`seats`] which are managers. [`notices`], [`rejoin`] and [`recovery`] handle hosts that go or return. |
+//! | `data` | [`volumes`] says where data is, and [`operations`] backs it up, restores and moves it, also for [`backup_schedule`] and [`evacuation`]. [`restore`] returns a cluster to a backup. [`images`], [`files`], [`backup_sets`] and [`cleanup`] decide what stays. |
+//! | `traffic` | [`endpoints`] derives the routing table, [`networks`] creates the default network, and [`certificates`] says when to order and to renew. |
+//! | `observe` | [`events`], [`notifications`] and [`condition`] tell people what happens. [`logs`] and [`exec`] choose the tasks for a user's command. |
 //!
-//! The rest supports them:
+//! A [`plan`](plan::plan) plays rounds on a copy of the state, to show what a change does to tasks. It assumes that waits end
+//! and releases succeed, and leaves schedules, operations on volumes and clean-ups out.
 //!
-//! - [`edit`] changes a service specification as a user asks for it.
-//! - [`plan`](plan::plan) runs all deciders on a copy of the state, to show the effect of a change in advance.
-//! - [`defaults`] gives a service the defaults of this release with its next change.
-//! - [`cleanup`] decides which images and directories a node removes.
-//! - [`private_ports`] keeps ports on a loopback address from other clients.
-//! - [`difference`] lists the fields in which two specifications differ.
-//! - [`data_warnings`] warns about specifications that lose or damage data.
-//! - [`condition`] says in one word how a service is doing.
-//! - [`restart_policy`] decides whether an ended task gets a successor, and [`rerun`] whether a service that
-//!   was given up runs again.
-//! - [`decision`] connects a decider's command with the reason for it.
-//! - [`recovery`] defines the state of a cluster that lost most of its managers.
-//! - [`images`] decides where the blobs of stored images are kept, and for how long.
-//! - [`restore`] returns a cluster to a backup.
-//! - [`events`] tells people what happened, and why; [`leader`] records who leads.
-//! - [`logs`] decides which logs to read, and in which order; [`exec`] in which task a user's command runs.
-//! - [`next_deadline`] says when the deciders must run again although nothing has happened.
-//! - [`invariants`] checks what must hold after every step.
+//! [`schema`] holds features back while versions are mixed, and [`invariants`] checks what must hold after every step.
 
 // Test fixtures are shared with other crates, and therefore use this crate's external name.
 #[cfg(test)]
@@ -65,8 +35,6 @@ pub mod apply;
 pub mod changed;
 pub mod command;
 mod data;
-mod deadline;
-pub mod decision;
 pub mod invariants;
 pub mod model;
 pub mod moment;
@@ -74,6 +42,7 @@ mod nodes;
 mod observe;
 pub mod random;
 mod rollout;
+pub mod round;
 mod rules;
 pub mod schema;
 pub mod state;
@@ -86,10 +55,10 @@ pub use data::{
     backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files, images, operations,
     restore, volumes,
 };
-pub use deadline::next_deadline;
 pub use nodes::{clock, diagnosis, divergence, leader, liveness, notices, recovery, rejoin, seats};
 pub use observe::{condition, events, exec, logs, notifications};
 pub use rollout::{admission, defaults, deployment, difference, edit, plan, release, verdict};
+pub use round::{decision, next_deadline};
 use tasks::removal;
 pub use tasks::{
     autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy, scheduler,

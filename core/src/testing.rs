@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use crate::apply::{Outcome, apply};
 use crate::command::{Command, Proposal};
+use crate::decision::Decision;
 use crate::model::{
     Availability, ContainerStatus, Node, NodeId, NodeSpec, NodeState, Notice, NoticeKind, PortMode,
     PortSpec, Protocol, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskPort, TaskState,
     TaskStatus, Timestamp, Version,
 };
+use crate::round::{Heard, Rounds};
 use crate::state::State;
 
 pub(crate) use mounts::volume;
@@ -147,12 +149,23 @@ impl World {
         });
     }
 
-    /// Runs orchestrator and scheduler until neither has anything to do.
+    /// The decisions of one round.
+    pub(crate) fn round(&self, heard: Heard) -> Vec<Decision> {
+        Rounds::default().decide(&self.state, heard, self.now, 7)
+    }
+
+    /// Plays the rounds of a leader that has heard nothing yet, until it has nothing to do.
     pub(crate) fn settle(&mut self) {
+        self.settle_with(&Heard::default(), |_| true);
+    }
+
+    /// The same with reports. Commands that are not `wanted` are lost, so that a test can look at the state before them.
+    pub(crate) fn settle_with(&mut self, heard: &Heard, wanted: fn(&Command) -> bool) {
         for _ in 0..20 {
-            let mut commands = crate::orchestrator::reconcile(&self.state, self.now, 7);
-            commands.extend(crate::scheduler::schedule(&self.state, self.now, 7));
-            commands.extend(crate::rebalance::advance(&self.state));
+            let mut commands = self.round(heard.clone());
+            // Tests state the problems of nodes directly, without the observations that would keep them.
+            commands.retain(|one| !matches!(one.command, Command::ReportProblems { .. }));
+            commands.retain(|one| wanted(&one.command));
             if commands.is_empty() {
                 return;
             }

@@ -3,7 +3,7 @@
 //! Every manager applies the same log, and during an upgrade managers of two releases do so at
 //! the same time. Both must arrive at the same state. Therefore [`apply`](crate::apply) uses the
 //! model, the state and these rules only. It never calls a decider: each release may improve
-//! those, and the leader alone runs them. `tests/frozen_rules.rs` checks the imports.
+//! those, and the leader alone runs them. `tests/simulated/frozen_rules.rs` checks the imports.
 //!
 //! The rules prevent states that must not exist: a node that is overbooked, two tasks with one
 //! port, a slot that is filled twice. Whether a placement is wise (constraints, platforms,

@@ -216,10 +216,6 @@ impl Shop {
     fn run(&mut self, ticks: u32, least: usize) {
         for _ in 0..ticks {
             self.simulation.tick();
-            let (state, seed) = (&self.simulation.state, self.random.next_u64());
-            for command in deployment::advance(state, state.time(), seed) {
-                self.simulation.user(command).unwrap();
-            }
             let works = |task: &&Task| task.is_healthy() && image(task).starts_with(GOOD);
             let working = self.tasks("api").filter(works).count();
             assert!(working >= least, "{working} of at least {least} tasks work");

@@ -11,6 +11,8 @@ mod deployments;
 #[cfg(test)]
 mod disturbed;
 #[cfg(test)]
+mod frozen_rules;
+#[cfg(test)]
 mod mounts;
 #[cfg(test)]
 mod objects;

@@ -114,7 +114,9 @@ impl Setup {
         let broken = BROKEN.map(|(image, behaviour)| (image.to_owned(), behaviour));
         simulation.behaviours.extend(broken);
         let (id, spec) = (simulation.service_id(), Box::new(spec));
-        simulation.user(Command::CreateService { id, spec }).ok()?;
+        simulation
+            .user(Command::CreateService { id, spec })
+            .unwrap();
         simulation.run(MONITOR * 2);
         Some(simulation)
     }
@@ -186,9 +188,9 @@ proptest! {
         setup in setup(),
         steps in prop::collection::vec(step(), 1..12),
     ) {
-        let Some(mut simulation) = setup.start(seed) else {
-            return Ok(());
-        };
+        let started = setup.start(seed);
+        prop_assume!(started.is_some(), "the settings are not valid");
+        let mut simulation = started.unwrap();
         let least = setup.least();
         for (step, ticks) in &steps {
             take(&mut simulation, step);

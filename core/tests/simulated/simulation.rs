@@ -8,17 +8,16 @@ use std::time::Duration;
 use swarmlet_core::apply::{Outcome, apply};
 use swarmlet_core::clock::Clock;
 use swarmlet_core::command::{Command, Proposal};
-use swarmlet_core::drain::{self, Acks};
+use swarmlet_core::drain::Acks;
 use swarmlet_core::events::{Action, Observer};
 use swarmlet_core::model::{
     Node, NodeId, NodeSpec, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, TaskStatus,
     Timestamp, Version,
 };
 use swarmlet_core::random::Random;
+use swarmlet_core::round::{Heard, Rounds};
 use swarmlet_core::state::State;
-use swarmlet_core::{
-    endpoints, invariants, liveness, next_deadline, orchestrator, rebalance, rerun, scheduler,
-};
+use swarmlet_core::{endpoints, invariants, liveness, rerun};
 
 use crate::agent::{Agent, Behaviour};
 use crate::disturbed::{Disturbance, Kind};
@@ -61,8 +60,7 @@ pub(crate) struct Simulation {
     heard: BTreeMap<NodeId, Timestamp>,
     left: BTreeSet<NodeId>,
     acks: Acks,
-    /// Before this time, no decision changes unless the state does. `None` if decisions are due.
-    settled: Option<Timestamp>,
+    rounds: Rounds,
     recent: VecDeque<Command>,
     /// Derives the events as a manager does that runs from the beginning.
     observer: Observer,
@@ -91,7 +89,7 @@ impl Simulation {
             heard: BTreeMap::new(),
             left: BTreeSet::new(),
             acks: Acks::default(),
-            settled: None,
+            rounds: Rounds::default(),
             recent: VecDeque::new(),
             observer: Observer::new(Arc::default()),
         };
@@ -221,6 +219,7 @@ impl Simulation {
         self.heard.clear();
         self.left.clear();
         self.acks = Acks::default();
+        self.rounds = Rounds::default();
     }
 
     /// Commands of the past arrive once more, in any order.
@@ -359,35 +358,36 @@ impl Simulation {
         reports
     }
 
-    fn decide(&mut self) -> Vec<Command> {
-        let leader_for = self.now.since(self.leader_since);
-        self.acks.leader_for = leader_for;
-        let time = self.time();
-        let (state, now) = (&self.state, time);
-        let mut heard: BTreeMap<_, _> = self
+    /// What the leader knows besides the state.
+    fn hear(&self) -> Heard {
+        let ages = self
             .heard
             .iter()
-            .map(|(id, &at)| (id.clone(), self.now.since(at)))
-            .collect();
-        heard.extend(self.left.iter().map(|id| (id.clone(), liveness::LEFT)));
-        let ages = liveness::ages(state, &heard, leader_for);
-        let mut commands = liveness::judge(state, &ages, now);
-        if commands.is_empty() {
-            let mut decisions = orchestrator::reconcile(state, now, self.random.next_u64());
-            decisions.extend(scheduler::schedule(state, now, self.random.next_u64()));
-            decisions.extend(rebalance::advance(state));
-            let is_early = self.settled.is_some_and(|deadline| now < deadline);
+            .map(|(id, &at)| (id.clone(), self.now.since(at)));
+        let left = self.left.iter().map(|id| (id.clone(), liveness::LEFT));
+        let mut heard = Heard {
+            leader_for: self.now.since(self.leader_since),
+            acks: self.acks.nodes.clone(),
+            ..Heard::default()
+        };
+        heard.nodes.ages =
+            liveness::ages(&self.state, &ages.chain(left).collect(), heard.leader_for);
+        heard
+    }
+
+    fn decide(&mut self) -> Vec<Command> {
+        let (now, seed) = (self.time(), self.random.next_u64());
+        let is_idle = self.rounds.is_settled(&self.state, now);
+        let decisions = self.rounds.decide(&self.state, self.hear(), now, seed);
+        if is_idle {
+            let mut awake = Rounds::default();
+            let missed = awake.decide(&self.state, Heard::default(), now, seed);
             assert!(
-                decisions.is_empty() || !is_early,
-                "a leader that waits for a change or a deadline would miss {decisions:?}"
+                awake.is_settled(&self.state, now),
+                "a leader that waits for a change or a deadline would miss {missed:?}"
             );
-            if decisions.is_empty() {
-                self.settled = Some(next_deadline(state, now).unwrap_or(Timestamp(u64::MAX)));
-            }
-            decisions.extend(drain::advance(state, &self.acks, now));
-            commands = decisions.into_iter().map(Command::from).collect();
         }
-        commands
+        decisions.into_iter().map(Command::from).collect()
     }
 
     fn remember(&mut self, commands: &[Command]) {
@@ -408,13 +408,13 @@ impl Simulation {
 
     /// One log entry.
     fn write(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
+        if commands.is_empty() {
+            return Vec::new();
+        }
         let before = self.state.clone();
         let proposal = Proposal::new(self.time(), commands);
         let index = Version(before.version().0 + 1);
         let outcomes = apply(&mut self.state, index, &proposal);
-        if !proposal.commands.is_empty() {
-            self.settled = None;
-        }
         let checked = invariants::check(&self.state)
             .and_then(|()| invariants::check_step(&before, &self.state));
         if let Err(violation) = checked {

@@ -69,7 +69,6 @@ async fn lead(raft: &Raft, volatile: &Arc<VolatileState>) {
             write(raft, first_account(&state)).await;
             continue;
         };
-        write(raft, certificates::clean_up(&state, account, now)).await;
         for (name, step) in certificates::due(&state, account, now) {
             if jobs.len() == MAX_JOBS || busy.values().any(|busy| busy == name) {
                 continue;

@@ -1,4 +1,4 @@
-//! The leader's part: it removes what nothing needs, compares the holders with their files, and adds missing copies.
+//! The leader's part: it compares the holders with their files, removes the files that nothing needs, and adds missing copies.
 //!
 //! Only times are remembered here. A cluster that stores no blob is never asked anything.
 
@@ -100,10 +100,6 @@ impl ImageStore {
                 } else if was_in_use {
                     self.start_listings(&state, &mut listings).await;
                     self.start_copies(&state, &mut copies).await;
-                    let changes = images::tidy(&state, self.raft.now());
-                    if let Err(error) = self.propose_all(changes).await {
-                        tracing::debug!(reason = error.message(), "cannot tidy the images");
-                    }
                 }
             }
         };

@@ -12,9 +12,8 @@
 //!
 //! A command that changes a task comes with its reason (`core::decision`), and the leader logs it.
 //!
-//! A round without a change of the state is cheap. Deciders that use nothing but the state run again only after it has
-//! changed, or once `core::next_deadline` has passed. The other ones (`liveness`, `diagnosis`, `drain`, `deployment`)
-//! run at least four times a second, because missing heartbeats cause no event.
+//! [`swarmlet_core::round`] has the deciders and their order. A round without a change of the state is cheap. It runs at
+//! least four times a second, because missing heartbeats cause no event.
 //!
 //! # A new leader
 //!
@@ -27,6 +26,7 @@
 //! | counts of canary and blue-green updates | ends no bake time in its first 5 s |
 //! | what nodes observe of each other, their clocks | keeps each problem until it has heard from the nodes concerned |
 //! | what happened to tasks without a leader | gives no deployment a verdict in its first 3 s |
+//! | the CPU use of tasks | restarts the waiting times of autoscaling |
 //! | pauses after refused decisions | starts without any |
 //!
 //! - **Silence is not an answer.** Missing reports count as unknown until every node could have reported
@@ -48,13 +48,11 @@ use tokio_util::sync::CancellationToken;
 use swarmlet_core::apply::Rejection;
 use swarmlet_core::command::Command;
 use swarmlet_core::decision::{Decision, Subject};
-use swarmlet_core::model::{Node, Problem, Timestamp, Version};
-use swarmlet_core::schema::{Asked, Feature};
+use swarmlet_core::diagnosis;
+use swarmlet_core::model::{Node, Problem};
+use swarmlet_core::round::{Heard, Rounds};
+use swarmlet_core::schema::Feature;
 use swarmlet_core::state::State;
-use swarmlet_core::{
-    deployment, diagnosis, drain, files, leader, liveness, networks, next_deadline, notices,
-    operations, orchestrator, rebalance, rejoin, release, scheduler, schema, triggers,
-};
 
 use crate::raft::{ProposeError, Raft};
 use crate::{propose, random};
@@ -71,10 +69,6 @@ const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
 
 /// Longest pause of that kind. A leader that regains its quorum should notice soon.
 const LAST_BACK_OFF: Duration = Duration::from_secs(1);
-
-/// How long a new leader waits for the reports of agents before it judges deployments. A task may have ended while there
-/// was no leader.
-const REPORTS_ARRIVE: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(
     raft: Raft,
@@ -100,7 +94,7 @@ pub(crate) async fn run(
 }
 
 /// Makes decisions for as long as this manager leads.
-async fn lead(raft: &Raft, volatile: &VolatileState, features: &[Feature]) {
+async fn lead(raft: &Raft, volatile: &VolatileState, features: &'static [Feature]) {
     let mut back_off = BackOff::default();
     // Entries of earlier leaders may be committed but not applied yet. Deciding before they are applied would place
     // tasks a second time.
@@ -114,25 +108,17 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &[Feature]) {
     tracing::info!(version = %raft.state().version(), "this manager is now the leader");
     back_off.reset();
     let mut states = raft.watch_state();
-    let mut settled = Settled::default();
+    let mut rounds = Rounds::new(features);
     let began = Instant::now();
     while leads(raft) {
         let state = states.borrow_and_update().clone();
         let now = raft.now();
-        let mut decisions = decide(&state, volatile, features, now, &mut settled);
-        if began.elapsed() >= REPORTS_ARRIVE {
-            let seed = random::seed().unwrap_or(now.0);
-            decisions.extend(
-                deployment::advance(&state, now, seed)
-                    .into_iter()
-                    .map(Into::into),
-            );
+        let mut heard = hear(raft, volatile, &state, began);
+        if rounds.are_chores_due(heard.leader_for) {
+            heard.cpu = volatile.cpu(&state, Instant::now());
         }
-        let leadership = *raft.watch_leadership().borrow();
-        if leadership.is_self {
-            let record = leader::record(&state, raft.raft_id(), leadership.term);
-            decisions.extend(record.map(Into::into));
-        }
+        // Without random numbers the decisions are still correct, only less evenly distributed.
+        let decisions = rounds.decide(&state, heard, now, random::seed().unwrap_or(now.0));
         if decisions.is_empty() {
             back_off.reset();
             let idle = async {
@@ -142,8 +128,9 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &[Feature]) {
                     () = volatile.changed() => {}
                 }
             };
+            let wait = rounds.deadline().map_or(MAX_WAIT, |at| at.since(now));
             // This wait usually ends by its timeout.
-            let _ = timeout(settled.wait(now), idle).await;
+            let _ = timeout(wait.min(MAX_WAIT), idle).await;
             sleep(MIN_PAUSE).await;
             continue;
         }
@@ -167,77 +154,19 @@ pub(crate) fn leads(raft: &Raft) -> bool {
     raft.watch_leadership().borrow().is_self
 }
 
-/// The last state for which the deciders that read only the state had nothing to do.
-///
-/// These deciders read all tasks. They would find nothing new before the state changes or a deadline passes, so the
-/// rounds in between skip them.
-#[derive(Debug, Default)]
-struct Settled {
-    version: Option<Version>,
-    /// When a decision may change only because time passes.
-    deadline: Option<Timestamp>,
-}
-
-impl Settled {
-    fn holds(&self, state: &State, now: Timestamp) -> bool {
-        self.version == Some(state.version()) && self.deadline.is_none_or(|at| now < at)
+/// The inputs of a round, but for the CPU use: reading it takes a look at every task.
+fn hear(raft: &Raft, volatile: &VolatileState, state: &State, began: Instant) -> Heard {
+    let (now, leadership) = (Instant::now(), *raft.watch_leadership().borrow());
+    Heard {
+        leader_for: now.saturating_duration_since(began),
+        leadership: leadership
+            .is_self
+            .then(|| (raft.raft_id(), leadership.term)),
+        nodes: volatile.heard(state, volatile.ages(state, now), now),
+        acks: volatile.acks(now).nodes,
+        counted: volatile.counted(now).counted,
+        ..Heard::default()
     }
-
-    /// Returns how long time alone will change nothing.
-    fn wait(&self, now: Timestamp) -> Duration {
-        self.deadline
-            .map_or(MAX_WAIT, |at| at.since(now).min(MAX_WAIT))
-    }
-}
-
-/// One round of decisions for one state.
-fn decide(
-    state: &State,
-    volatile: &VolatileState,
-    features: &[Feature],
-    now: Timestamp,
-    settled: &mut Settled,
-) -> Vec<Decision> {
-    let ages = volatile.ages(state, Instant::now());
-    let mut first = liveness::judge(state, &ages, now);
-    let heard = volatile.heard(state, ages, Instant::now());
-    first.extend(diagnosis::judge(state, &heard, features, now));
-    let mut decisions: Vec<Decision> = first.into_iter().map(Into::into).collect();
-    if !settled.holds(state, now) {
-        let by_state = decide_by_state(state, now);
-        let deadlines = [
-            next_deadline(state, now),
-            triggers::next_deadline(state, now),
-        ];
-        *settled = Settled {
-            version: by_state.is_empty().then(|| state.version()),
-            deadline: deadlines.into_iter().flatten().min(),
-        };
-        decisions.extend(by_state);
-    }
-    decisions.extend(drain::advance(state, &volatile.acks(Instant::now()), now));
-    let releases = release::advance(state, &volatile.counted(Instant::now()), now);
-    decisions.extend(releases.into_iter().map(Into::into));
-    decisions.retain(|one| !schema::is_early(state, features, Asked::Command(&one.command)));
-    decisions
-}
-
-/// The decisions that depend on nothing but the state and the time.
-fn decide_by_state(state: &State, now: Timestamp) -> Vec<Decision> {
-    // Without random numbers the decisions are still correct, only less evenly distributed.
-    let seed = random::seed().unwrap_or(now.0);
-    let mut decisions = orchestrator::reconcile(state, now, seed);
-    // Before the scheduler, so that the first tasks get addresses.
-    decisions.extend(networks::ensure_default(state, seed).map(Into::into));
-    decisions.extend(scheduler::schedule(state, now, seed));
-    decisions.extend(triggers::advance(state, now).into_iter().map(Into::into));
-    decisions.extend(rebalance::advance(state));
-    decisions.extend(operations::advance(state, now).into_iter().map(Into::into));
-    decisions.extend(notices::clean_up(state, now));
-    let last = schema::advance(state).into_iter();
-    let last = last.chain(rejoin::clean_up(state));
-    decisions.extend(last.chain(files::clean_up(state)).map(Into::into));
-    decisions
 }
 
 /// Proposes decisions in order. Returns how many of them were accepted.

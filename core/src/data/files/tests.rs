@@ -61,7 +61,9 @@ fn deployed() -> World {
 fn deploy(world: &mut World) {
     world.update(1, |spec| *spec = with_key("web"));
     for _ in 0..10 {
-        world.settle();
+        world.settle_with(&Default::default(), |it| {
+            !matches!(it, Command::RemoveFile { .. })
+        });
         let live = world.state.tasks().filter(|task| task.is_live());
         let live: Vec<Task> = live.cloned().collect();
         for task in live {

@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::tests::world;
 use super::*;
-use crate::drain::Acks;
 use crate::model::{OperationId, ReportedVolume, TaskId, TaskState, VolumeReport};
 use crate::random::Random;
+use crate::round::Heard;
 use crate::testing::{World, ingress, node_id};
-use crate::{drain, orchestrator, scheduler};
 
 const TICK: Duration = Duration::from_millis(500);
 
@@ -78,17 +77,13 @@ impl Simulation {
         }
         self.write();
         self.drive();
-        let (state, now) = (&self.world.state, self.world.now);
-        let acks = Acks {
+        let decisions = self.world.round(Heard {
             leader_for: Duration::MAX,
-            ..Acks::default()
-        };
-        let mut decisions = orchestrator::reconcile(state, now, 7);
-        decisions.extend(scheduler::schedule(state, now, 7));
-        decisions.extend(drain::advance(state, &acks, now));
+            ..Heard::default()
+        });
         self.in_flight
             .extend(decisions.into_iter().map(Command::from));
-        self.in_flight.extend(advance(state, now));
+        let state = &self.world.state;
         let errands = errands(state).map(|(one, node, errand)| (one.clone(), node.clone(), errand));
         for (operation, node, errand) in errands.collect::<Vec<_>>() {
             self.errand(&operation, &node, errand);

@@ -52,7 +52,6 @@ fn take(world: &mut World, operation: &Operation, action: Action) -> bool {
 /// Lets the leader decide, and the agents stop and start what they are told to.
 fn settle(world: &mut World) {
     for _ in 0..3 {
-        world.propose(advance(&world.state, world.now));
         world.settle();
         let tasks = world.state.tasks();
         let stopping = tasks.filter(|it| it.is_live() && it.desired > TaskState::Running);

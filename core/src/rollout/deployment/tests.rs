@@ -132,9 +132,12 @@ impl Shop {
                 }
             }
             self.world.settle();
-            let (state, now) = (&self.world.state, self.world.now);
-            let mut commands = advance(state, now, 7);
-            commands.extend(crate::files::clean_up(state));
+            let decisions = self.world.round(crate::round::Heard {
+                leader_for: Duration::MAX,
+                ..Default::default()
+            });
+            let mut commands: Vec<Command> = decisions.into_iter().map(Command::from).collect();
+            let state = &self.world.state;
             let draining = state.tasks().filter(|task| task.draining.is_some());
             commands.extend(draining.map(|task| Command::SetDesired {
                 id: task.id.clone(),

@@ -1,6 +1,6 @@
 //! Predicts the effect of a change without carrying it out.
 //!
-//! The change is applied to a copy of the state. Orchestrator, updater and scheduler then work on the copy as they
+//! The change is applied to a copy of the state. The leader's [rounds](crate::round) then work on the copy as they
 //! do on the original. Simulated agents carry out every task at once: images exist, and containers start and stay
 //! healthy. The prediction therefore comes from the real deciders, and only lacks the failures of the real world.
 //! If several nodes are equally suitable, chance decides, in the plan as well as in reality.

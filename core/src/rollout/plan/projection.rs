@@ -7,10 +7,11 @@ use crate::apply::{Rejection, apply};
 use crate::changed::Changed;
 use crate::command::{Command, Proposal};
 use crate::model::{
-    NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig, Version,
+    JobAction, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
+    Version,
 };
+use crate::round::{Heard, Rounds, next_deadline};
 use crate::state::State;
-use crate::{next_deadline, orchestrator, rebalance, scheduler};
 
 /// The maximum number of rounds for an update. Each round inspects all tasks several times. Replacing ten thousand
 /// tasks one by one would take hours.
@@ -111,10 +112,10 @@ impl Projection {
             .filter_map(|id| agent(state, state.task(id)?))
             .collect();
         if commands.is_empty() {
-            let mut decisions = orchestrator::reconcile(state, now, self.seed);
-            decisions.extend(scheduler::schedule(state, now, self.seed));
-            decisions.extend(rebalance::advance(state));
-            commands = decisions.into_iter().map(Command::from).collect();
+            // A leader that has just been elected judges neither nodes nor deployments, and does no chores.
+            let decisions = Rounds::default().decide(state, Heard::default(), now, self.seed);
+            let decided = decisions.into_iter().map(Command::from);
+            commands = decided.filter(is_predicted).collect();
         }
         commands
     }
@@ -173,6 +174,22 @@ impl Projection {
             }
         }
         before
+    }
+}
+
+/// Whether a plan follows a decision of the round.
+fn is_predicted(command: &Command) -> bool {
+    match command {
+        // Time leaps here. A run that falls due meanwhile is no effect of the change.
+        Command::StepJob(step) => step.action == JobAction::End,
+        // These follow from the silence of drivers and nodes, which only the copy has.
+        Command::StepOperation(_) | Command::ReportProblems { .. } => false,
+        // The change was checked against the present nodes, networks, files and schema.
+        Command::RemoveNode { .. }
+        | Command::CreateNetwork { .. }
+        | Command::RemoveFile { .. }
+        | Command::RaiseSchema { .. } => false,
+        _ => true,
     }
 }
 

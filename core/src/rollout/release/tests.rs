@@ -4,6 +4,7 @@ use crate::model::{
     Availability, Condition, Dependency, EndpointMode, LbPolicy, NodeState, PortMode, Served,
     ServiceMode, ServiceSpec, Task, TaskState, UpdateStrategy,
 };
+use crate::round;
 use crate::testing::{World, ingress, service_id, spec, volume};
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
@@ -57,7 +58,7 @@ impl Rig {
 
     pub(super) fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.world.settle();
+            self.world.settle_with(&self.reports(), |_| true);
             for task in self.world.members() {
                 if task.node.is_some() && task.status.state < TaskState::Ready {
                     self.world.report(&task.id, TaskState::Ready);
@@ -80,10 +81,16 @@ impl Rig {
         }
     }
 
-    fn decide(&mut self) {
-        for command in advance(&self.world.state, &self.heard, self.world.now) {
-            self.world.ok(command);
+    fn reports(&self) -> round::Heard {
+        round::Heard {
+            leader_for: self.heard.leader_for,
+            counted: self.heard.counted.clone(),
+            ..round::Heard::default()
         }
+    }
+
+    fn decide(&mut self) {
+        self.world.propose(self.world.round(self.reports()));
     }
 
     pub(super) fn service(&self) -> &Service {

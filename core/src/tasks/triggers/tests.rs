@@ -37,8 +37,6 @@ fn hourly(edit: impl FnOnce(&mut ServiceSpec)) -> World {
 
 fn settle(world: &mut World) {
     world.settle();
-    world.propose(advance(&world.state, world.now));
-    world.settle();
     assert_eq!(advance(&world.state, world.now), []);
     world.run_all();
 }

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::next_deadline;
 use super::tests::job;
-use super::{advance, next_deadline};
 use crate::clock::Clock;
 use crate::command::Command;
 use crate::model::{JobOutcome, MissedFires, TaskState, Timestamp};
 use crate::random::Random;
+use crate::round::Heard;
 use crate::testing::{World, observed};
-use crate::{orchestrator, scheduler};
 
 /// 2027-01-01T00:00Z, a Friday. Other times of this file are minutes since then, unless their name has a unit.
 const NEW_YEAR_MS: i64 = 1_798_761_600_000;
@@ -131,11 +131,8 @@ impl Year {
 
     /// The leader's decisions, and the reports of agents whose tasks complete at once.
     fn decide(&self) -> Vec<Command> {
-        let (state, now) = (&self.world.state, self.world.now);
-        let mut decisions = orchestrator::reconcile(state, now, 7);
-        decisions.extend(scheduler::schedule(state, now, 7));
+        let (state, decisions) = (&self.world.state, self.world.round(Heard::default()));
         let mut commands: Vec<Command> = decisions.into_iter().map(Command::from).collect();
-        commands.extend(advance(state, now));
         let tasks = state.tasks().filter(|it| it.is_live() && it.node.is_some());
         let tasks = tasks.filter(|task| task.desired == TaskState::Running);
         commands.extend(tasks.map(|task| Command::ReportTask {

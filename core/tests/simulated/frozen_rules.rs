@@ -1,9 +1,6 @@
 //! What replicated code may use: `apply` and the modules below it decide the same on every
 //! manager, so nothing there depends on a decider, which a release may change.
 
-// Everything here is test code, but the lint knows it in `#[test]` functions only.
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

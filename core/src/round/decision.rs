@@ -173,15 +173,13 @@ impl<'a> Subject<'a> {
 mod tests {
     use super::*;
     use crate::model::{Availability, NodeState, TaskState};
+    use crate::orchestrator;
     use crate::testing::{World, spec};
-    use crate::{orchestrator, scheduler};
 
     /// The current decisions of the deciders, without identifiers.
     fn decisions(world: &World) -> Vec<String> {
-        let mut decisions = orchestrator::reconcile(&world.state, world.now, 7);
-        decisions.extend(scheduler::schedule(&world.state, world.now, 7));
-        decisions.extend(crate::rebalance::advance(&world.state));
-        let mut lines: Vec<String> = decisions
+        let mut lines: Vec<String> = world
+            .round(Default::default())
             .into_iter()
             .filter_map(|Decision { command, reason }| {
                 let reason = reason?;
