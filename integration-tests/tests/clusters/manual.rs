@@ -30,7 +30,7 @@ const A_DOCKERFILE: &str = r"printf 'FROM nginx\nCOPY compose.yaml /\n' >Dockerf
 const NO_SERVICES: &str = "swarmlet service ls --quiet | xargs swarmlet service rm";
 const NO_CLUSTER: &str = "swarmlet down --yes";
 
-/// Every page, in the order in which the examples run.
+/// Every page, in the order in which the examples run. An entry with an anchor means the example of that section.
 const PAGES: &[(&str, Example)] = &[
     ("README.md", RunsAfter(A_DOCKERFILE)),
     ("docs/compose.md", RunsAfter("swarmlet stack rm shop")),
@@ -40,17 +40,17 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/volumes.md", RunsAfter(NO_SERVICES)),
     ("docs/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/docker.md", RunsAfter(NO_SERVICES)),
-    ("docs/routes.md", RunsAfter(NO_SERVICES)),
+    ("docs/ports.md#routes", RunsAfter(NO_SERVICES)),
     ("docs/kernel-path.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),
     // These three use the service `web` of the page before.
-    ("docs/standalone.md", RunsAfter(AS_IT_IS)),
+    ("docs/balancer.md#stand-alone", RunsAfter(AS_IT_IS)),
     ("docs/troubleshooting.md", RunsAfter(AS_IT_IS)),
     ("docs/operation.md", RunsAfter(AS_IT_IS)),
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
-        "docs/sidecars.md",
+        "docs/compose.md#sidecars",
         DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
     ),
     (
@@ -69,23 +69,23 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs AWS: `aws::moto` tries the policies that it installs"),
     ),
     (
-        "docs/schedules.md",
+        "docs/jobs.md#scheduled-jobs",
         DoesNotRun("waits for the night: `stacks::nightly_dump` runs its example every minute"),
     ),
     (
-        "docs/one-time-commands.md",
+        "docs/jobs.md",
         DoesNotRun(
             "needs an application with migrations: `swarm::one_off` runs steps and commands",
         ),
     ),
     (
-        "docs/releases.md",
+        "docs/deployments.md#canary-and-blue-green",
         DoesNotRun(
             "needs a version that fails, and traffic: `updates::releases` runs its commands",
         ),
     ),
     (
-        "docs/volume-backups.md",
+        "docs/backups.md#back-up-a-volume",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
     ),
     (
@@ -121,11 +121,18 @@ fn pages_in(directory: &str) -> Result<BTreeSet<String>> {
     Ok(pages)
 }
 
+fn path_and_anchor(page: &str) -> (&str, &str) {
+    page.split_once('#').unwrap_or((page, ""))
+}
+
 #[test]
 fn every_page_has_an_entry() -> Result<()> {
     let mut pages = pages_in("docs")?;
     pages.insert("README.md".to_owned());
-    let listed = PAGES.iter().map(|(page, _)| (*page).to_owned()).collect();
+    let listed: BTreeSet<String> = PAGES
+        .iter()
+        .map(|(page, _)| path_and_anchor(page).0.to_owned())
+        .collect();
     ensure!(
         pages == listed,
         "add or remove these entries of PAGES: {:?}",
@@ -142,10 +149,13 @@ fn the_examples_of_the_manual_work() -> Result<()> {
         match example {
             DoesNotRun(reason) => eprintln!("{page} does not run: {reason}"),
             RunsAfter(preparation) => {
-                let text = fs::read_to_string(Path::new(ROOT).join(page))?;
-                let part = match *page {
-                    "README.md" => &text,
-                    _ => example::before_first_section(&text),
+                let (path, anchor) = path_and_anchor(page);
+                let text = fs::read_to_string(Path::new(ROOT).join(path))?;
+                let part = match (path, anchor) {
+                    ("README.md", _) => text.as_str(),
+                    (_, "") => example::before_first_section(&text),
+                    _ => example::start_of_section(&text, anchor)
+                        .with_context(|| format!("{path} has no section {anchor}"))?,
                 };
                 eprintln!("{page}");
                 reader.type_in(preparation)?.success()?;

@@ -55,6 +55,16 @@ pub(super) fn before_first_section(page: &str) -> &str {
     page.split("\n## ").next().unwrap_or(page)
 }
 
+/// The text of a section up to its first subsection. The heading must have no punctuation other than dashes.
+pub(super) fn start_of_section<'a>(page: &'a str, anchor: &str) -> Option<&'a str> {
+    let mut sections = page.split("\n## ").skip(1);
+    let section = sections.find(|section| {
+        let heading = section.lines().next().unwrap_or_default();
+        heading.to_lowercase().replace(' ', "-") == anchor
+    })?;
+    section.split("\n### ").next()
+}
+
 pub(super) fn steps(text: &str) -> Vec<Step> {
     let blocks = text.split("\n```").skip(1).step_by(2);
     blocks.flat_map(steps_of_block).collect()
@@ -111,6 +121,14 @@ fn the_first_example_is_read() {
         typed("", "four", &[]),
     ];
     assert_eq!(steps(before_first_section(page)), expected);
+}
+
+#[test]
+fn a_section_is_found_by_its_anchor() {
+    let page = "# Title\n## One\na\n## Two words\nb\n### Part\nc\n";
+    assert_eq!(start_of_section(page, "one"), Some("One\na"));
+    assert_eq!(start_of_section(page, "two-words"), Some("Two words\nb"));
+    assert_eq!(start_of_section(page, "part"), None);
 }
 
 #[test]
