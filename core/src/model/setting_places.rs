@@ -59,11 +59,17 @@ impl Section {
     /// Its struct; `None` if the specification lacks the container or the check that contains it.
     #[must_use]
     pub fn of(self, spec: &ServiceSpec) -> Option<&dyn Group> {
+        self.at(spec, 0)
+    }
+
+    /// As [`of`](Self::of), with the container at this position of the task instead of the main one.
+    fn at(self, spec: &ServiceSpec, position: usize) -> Option<&dyn Group> {
+        let container = spec.task.containers.get(position);
         Some(match self {
-            Self::Container => &spec.task.container()?.settings,
-            Self::Engine => &spec.task.container()?.engine.settings,
-            Self::Health => &spec.task.container()?.health.as_ref()?.timing,
-            Self::Check => &spec.task.container()?.check.as_ref()?.timing,
+            Self::Container => &container?.settings,
+            Self::Engine => &container?.engine.settings,
+            Self::Health => &container?.health.as_ref()?.timing,
+            Self::Check => &container?.check.as_ref()?.timing,
             Self::Restart => &spec.task.restart,
             Self::Triggers => &spec.triggers,
             Self::Lb => &spec.lb,
@@ -189,10 +195,12 @@ impl Setting {
         self.section.of(spec)?.get(self.row)
     }
 
-    /// Whether a specification gives a setting that this schema version introduced.
+    /// Whether a specification gives a value, for any of its containers.
     #[must_use]
-    pub fn uses_schema(spec: &ServiceSpec, schema: u32) -> bool {
-        Self::all().any(|setting| setting.row.schema == schema && setting.get(spec).is_some())
+    pub fn is_given(self, spec: &ServiceSpec) -> bool {
+        let positions = 0..spec.task.containers.len().max(1);
+        let mut groups = positions.filter_map(|position| self.section.at(spec, position));
+        groups.any(|group| group.get(self.row).is_some())
     }
 }
 
@@ -201,6 +209,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::model::Cluster;
     use crate::model::settings::Kind;
 
     #[test]
@@ -214,6 +223,7 @@ mod tests {
                 keys.insert(setting.compose_key()),
                 "--{flag} shares its key"
             );
+            assert!((1..=Cluster::SCHEMA).contains(&row.schema), "--{flag}");
             let needs_name = matches!(row.kind, Kind::Text | Kind::Word(_));
             assert!(!needs_name || !row.value_name.is_empty(), "--{flag}");
             let has_object = setting.section.docker_path().is_some();

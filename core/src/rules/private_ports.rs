@@ -5,7 +5,7 @@ use crate::model::{Node, NodeState, PortSpec, RuntimeKind};
 use crate::state::State;
 
 /// Balancers of earlier schemas connect only to task ports.
-const SCHEMA: u32 = 2;
+pub const SCHEMA: u32 = 2;
 
 /// Whether a task with these ports has private ones without a task port, if it starts on this node now.
 pub(crate) fn are_closed(state: &State, node: &Node, ports: &[PortSpec]) -> bool {

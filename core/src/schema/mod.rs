@@ -8,16 +8,21 @@
 //!   any task. A [`Feature`] of a newer schema is therefore refused until every node understands it: see
 //!   [`check`].
 //!
+//! A row of the table of settings is a feature of the schema that it names, without an entry in [`FEATURES`].
+//!
 //! A node that comes back with an older version gets no tasks while such a feature is in use: see [`lacking`].
+
+mod gate;
 
 use std::fmt;
 
 use crate::command::Command;
 use crate::model::{
     Cluster, DiskUser, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins,
-    ProblemKind, ServiceSpec, Setting, TaskStatus,
+    ProblemKind, ServiceSpec, TaskStatus,
 };
 use crate::state::State;
+use gate::Gate;
 
 /// Raises the schema to the newest version that this program and every manager support.
 #[must_use]
@@ -59,7 +64,7 @@ pub enum Asked<'a> {
 }
 
 /// Every feature that was added after the first schema. A commit that adds a value, a field or a kind of object
-/// also adds an entry here, whether users ask for it or nodes report it.
+/// also adds an entry here, whether users ask for it or nodes report it. A row of the table of settings needs none.
 pub const FEATURES: &[Feature] = &[
     Feature {
         name: "the MTU of a network",
@@ -75,12 +80,6 @@ pub const FEATURES: &[Feature] = &[
         name: "reports of stopped daemons",
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Problem(ProblemKind::Silent)),
-    },
-    // This entry stands for all rows of the table of settings that have `schema: 2`.
-    Feature {
-        name: "a service setting of version 0.2",
-        schema: 2,
-        is_used: |asked| matches!(asked, Asked::Service(spec) if Setting::uses_schema(spec, 2)),
     },
     Feature {
         name: "`cluster update --notify`",
@@ -233,7 +232,7 @@ fn has_local_paths(spec: &ServiceSpec) -> bool {
 /// Mounts relative paths as version 0.1.0 does while a node runs that version, unless the data would then be in another
 /// volume. `before` is the specification that `spec` replaces.
 pub fn drop_early_local_paths(state: &State, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
-    if check(state, &[LOCAL_PATHS], Asked::Service(spec)).is_ok()
+    if check_gate(state, Gate::Feature(LOCAL_PATHS), Asked::Service(spec)).is_ok()
         || before.is_some_and(has_local_paths)
     {
         return;
@@ -321,7 +320,7 @@ pub fn has_deployments(state: &State) -> bool {
 /// The error for a feature that cannot be used yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct NotYet {
-    feature: &'static str,
+    feature: String,
     /// Host names of the nodes that do not support it.
     behind: Vec<String>,
 }
@@ -352,20 +351,24 @@ impl fmt::Display for NotYet {
 /// # Errors
 /// [`NotYet`] names the first unsupported feature, and the nodes to upgrade.
 pub fn check(state: &State, features: &[Feature], asked: Asked<'_>) -> Result<(), NotYet> {
+    Gate::all(features).try_for_each(|gate| check_gate(state, gate, asked))
+}
+
+fn check_gate(state: &State, gate: Gate, asked: Asked<'_>) -> Result<(), NotYet> {
+    if !gate.is_used(asked) || gate.is_in_use(state) {
+        return Ok(());
+    }
     let schema = state.cluster().map_or(0, |cluster| cluster.schema);
-    let is_new = |feature: &&Feature| (feature.is_used)(asked) && !is_in_use(state, feature);
-    for feature in features.iter().filter(is_new) {
-        let counts = |node: &&Node| node.status.state != NodeState::Down || node.manager.is_some();
-        let behind: Vec<String> = state
-            .nodes()
-            .filter(counts)
-            .filter(|node| node.description.schema < feature.schema)
-            .map(|node| node.description.hostname.clone())
-            .collect();
-        if !behind.is_empty() || schema < feature.schema {
-            let feature = feature.name;
-            return Err(NotYet { feature, behind });
-        }
+    let counts = |node: &&Node| node.status.state != NodeState::Down || node.manager.is_some();
+    let behind: Vec<String> = state
+        .nodes()
+        .filter(counts)
+        .filter(|node| node.description.schema < gate.schema())
+        .map(|node| node.description.hostname.clone())
+        .collect();
+    if !behind.is_empty() || schema < gate.schema() {
+        let feature = gate.name();
+        return Err(NotYet { feature, behind });
     }
     Ok(())
 }
@@ -375,8 +378,7 @@ pub fn check(state: &State, features: &[Feature], asked: Asked<'_>) -> Result<()
 #[must_use]
 pub fn is_early(state: &State, features: &[Feature], asked: Asked<'_>) -> bool {
     let schema = state.cluster().map_or(0, |cluster| cluster.schema);
-    let mut later = features.iter().filter(|feature| feature.schema > schema);
-    later.any(|feature| (feature.is_used)(asked))
+    Gate::all(features).any(|gate| gate.schema() > schema && gate.is_used(asked))
 }
 
 /// Records a node's description. If it uses a feature too early, only the node's versions are recorded, and the
@@ -405,28 +407,18 @@ pub fn describe(
 }
 
 /// The features that specifications currently use.
-pub(crate) fn in_use<'a>(state: &State, features: &'a [Feature]) -> Vec<&'a Feature> {
-    let features = features.iter();
-    features
-        .filter(|feature| is_in_use(state, feature))
-        .collect()
-}
-
-fn is_in_use(state: &State, feature: &Feature) -> bool {
-    let services = state.services().filter(|service| !service.removing);
-    let mut services = services.map(|service| Asked::Service(&service.spec));
-    let mut nodes = state.nodes().map(|node| Asked::Node(&node.spec));
-    let mut networks = state.networks().map(|one| Asked::Network(&one.spec));
-    services.any(feature.is_used) || nodes.any(feature.is_used) || networks.any(feature.is_used)
+pub(crate) fn in_use(state: &State, features: &[Feature]) -> Vec<Gate> {
+    let gates = Gate::all(features);
+    gates.filter(|gate| gate.is_in_use(state)).collect()
 }
 
 /// The problem of a node that does not support a feature in use; `None` if it supports all of them.
-pub(crate) fn lacking(node: &Node, in_use: &[&Feature]) -> Option<ProblemKind> {
+pub(crate) fn lacking(node: &Node, in_use: &[Gate]) -> Option<ProblemKind> {
     let mut unknown = in_use.iter();
-    let feature = unknown.find(|feature| node.description.schema < feature.schema)?;
+    let gate = unknown.find(|gate| node.description.schema < gate.schema())?;
     Some(ProblemKind::Outdated {
         version: node.description.program_version.clone(),
-        feature: feature.name.to_owned(),
+        feature: gate.name(),
     })
 }
 

@@ -2,9 +2,10 @@ use std::time::Duration;
 
 use super::*;
 use crate::diagnosis::{self, Heard};
+use crate::model::settings::{Kind, Row, Value};
 use crate::model::{
-    ContainerStatus, Impairment, LbPolicy, ManagerInfo, RuntimeKind, ServiceMode, TaskId,
-    TaskState, Timestamp, Version,
+    Check, ContainerStatus, FailureRatio, HealthCheck, Impairment, LbPolicy, ManagerInfo, Probe,
+    RuntimeKind, ServiceMode, Setting, TaskId, TaskState, Timestamp, Version,
 };
 use crate::testing::{World, cluster, node, node_id, observed, spec};
 
@@ -109,12 +110,77 @@ fn a_feature_waits_for_every_node_that_is_not_down() {
     assert_eq!(allowed(&world, &hashed()), Ok(()));
 }
 
+/// A service that gives a value for this setting.
+fn giving(setting: Setting) -> ServiceSpec {
+    let mut service = spec("ng", 1);
+    service.task.containers[0].check = Some(Check::from(Probe::Tcp { port: None }));
+    service.task.containers[0].health = Some(HealthCheck::default());
+    let value = match setting.row.kind {
+        Kind::Switch => Value::Switch(true),
+        Kind::Count => Value::Count(1),
+        Kind::Signed => Value::Signed(1),
+        Kind::Bytes => Value::Bytes(1),
+        Kind::Duration => Value::Duration(Duration::from_secs(1)),
+        Kind::Ratio => Value::Ratio(FailureRatio::default()),
+        Kind::Text => Value::Text("a".to_owned()),
+        Kind::Word(words) => Value::Word(words.texts[0]),
+    };
+    let group = setting.section.of_mut(&mut service).unwrap();
+    group.put(setting.row, Some(value));
+    service
+}
+
+#[test]
+fn every_setting_waits_for_the_schema_of_its_row() {
+    let mut world = World::new(2);
+    for schema in 1..=Cluster::SCHEMA {
+        runs_schema(&mut world, 2, schema);
+        for setting in Setting::all() {
+            let refusal = format!(
+                "the setting `--{}` needs a newer version of swarmlet on every node: upgrade node n2",
+                setting.flag()
+            );
+            let checked = super::check(&world.state, FEATURES, Asked::Service(&giving(setting)));
+            assert_eq!(
+                checked.err().map(|error| error.to_string()),
+                (schema < setting.row.schema).then_some(refusal)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_row_of_the_newest_schema_waits_even_if_only_a_sidecar_has_it() {
+    let mut setting = Setting::all().find(|it| it.flag() == "workdir").unwrap();
+    setting.row = Box::leak(Box::new(Row {
+        schema: Cluster::SCHEMA,
+        ..*setting.row
+    }));
+    let mut service = spec("ng", 1);
+    let sidecar = giving(setting).task.containers[0].clone();
+    service.task.containers.push(sidecar);
+    let mut world = World::new(2);
+    let is_allowed = |schema| {
+        runs_schema(&mut world, 2, schema);
+        check_gate(
+            &world.state,
+            Gate::Setting(setting),
+            Asked::Service(&service),
+        )
+        .is_ok()
+    };
+    assert_eq!(
+        [Cluster::SCHEMA - 1, Cluster::SCHEMA].map(is_allowed),
+        [false, true]
+    );
+}
+
 #[test]
 fn a_new_row_of_the_table_of_settings_waits_for_nodes_of_the_first_schema() {
     let mut world = World::new(2);
     runs_schema(&mut world, 2, 1);
     let is_allowed = |host: Option<&str>| {
-        let mut check = crate::model::Check::from(crate::model::Probe::Tcp { port: None });
+        let mut check = Check::from(Probe::Tcp { port: None });
         check.timing.host = host.map(str::to_owned);
         let mut service = spec("ng", 1);
         service.task.containers[0].check = Some(check);

@@ -28,6 +28,8 @@ use crate::model::{Node, PortMode, PortSpec, Protocol, Service, ServiceSpec, Tas
 use crate::rules::private_ports::are_closed;
 use crate::state::State;
 
+pub use crate::rules::private_ports::SCHEMA;
+
 /// Makes a change of a service replace its tasks if a port becomes private or public. To `apply`, the address of an
 /// ingress port concerns only the balancers, but a container keeps its task ports for life.
 pub fn replace_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) {

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swarmlet_core::model::{Cluster, Node, NodeState, RuntimeKind, Service, Task};
-use swarmlet_core::private_ports::exposed;
+use swarmlet_core::model::{Node, NodeState, RuntimeKind, Service, Task};
+use swarmlet_core::private_ports::{self, exposed};
 use tokio::time::timeout;
 
 use super::Finding;
@@ -38,7 +38,7 @@ fn judge(service: &Service, tasks: &[Task], nodes: &[&Node]) -> Vec<Finding> {
             .iter()
             .filter(|node| node.status.state != NodeState::Down)
     };
-    let is_upgraded = up().all(|node| node.description.schema >= Cluster::SCHEMA);
+    let is_upgraded = up().all(|node| node.description.schema >= private_ports::SCHEMA);
     let mut findings = Vec::new();
     for task in own() {
         let Some(node) = nodes.iter().find(|it| task.node.as_ref() == Some(&it.id)) else {
