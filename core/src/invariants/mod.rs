@@ -44,6 +44,7 @@ pub fn check_step(before: &State, after: &State) -> Result<(), Violation> {
     step::cluster(before, after)?;
     step::services(before, after)?;
     step::tasks(before, after)?;
+    step::slots(before, after)?;
     update::steps(before, after)?;
     step::capacity(before, after)?;
     step::per_node(before, after)?;

@@ -8,7 +8,7 @@ use crate::model::{Network, PortMode, Service, Task, TaskState};
 use crate::state::{State, host_ports};
 
 /// The maximum number of members per slot: a displaced or outdated task, and its replacement.
-const MEMBERS_PER_SLOT: usize = 2;
+pub(super) const MEMBERS_PER_SLOT: usize = 2;
 
 pub(super) fn cluster(state: &State) -> Result<(), Violation> {
     let empty = state.nodes().next().is_none() && state.services().next().is_none();
@@ -167,10 +167,12 @@ pub(super) fn slots(state: &State) -> Result<(), Violation> {
         *slots.entry((&task.service, task.slot)).or_default() += 1;
     }
     for ((service, slot), count) in slots {
-        // A release has these for each of its two versions.
-        let has_release = state.service(service).and_then(Service::release).is_some();
+        // A release has these for each of its two versions, and the next update may inherit them: see `step::slots`.
+        let was_updated = state
+            .service(service)
+            .is_some_and(|it| it.update_status.is_some());
         ensure(
-            count <= MEMBERS_PER_SLOT * (1 + usize::from(has_release)),
+            count <= MEMBERS_PER_SLOT * (1 + usize::from(was_updated)),
             || format!("slot {slot} of service {service} has {count} members"),
         )?;
     }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::state::MEMBERS_PER_SLOT;
 use super::{Violation, ensure};
 use crate::model::{Resources, Service, Task, TaskState, Version};
 use crate::scheduler::reserved;
@@ -170,6 +171,25 @@ fn task(old: &Task, new: &Task) -> Result<(), Violation> {
     };
     if origin(old) != origin(new) {
         return broken("an immutable field changed");
+    }
+    Ok(())
+}
+
+/// Only a release adds a third member to a slot.
+pub(super) fn slots(before: &State, after: &State) -> Result<(), Violation> {
+    for task in after.tasks().filter(|task| before.task(&task.id).is_none()) {
+        let has_release = |state: &State| {
+            state
+                .service(&task.service)
+                .and_then(Service::undecided_release)
+                .is_some()
+        };
+        let slot = after.tasks_in(&task.service, task.slot);
+        let count = slot.filter(|it| it.is_live() && it.is_member()).count();
+        ensure(
+            count <= MEMBERS_PER_SLOT || has_release(before) || has_release(after),
+            || format!("slot {} grew to {count} members", task.name()),
+        )?;
     }
     Ok(())
 }

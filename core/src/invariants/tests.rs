@@ -89,6 +89,20 @@ fn volumes_do_not_move() {
 }
 
 #[test]
+fn a_third_member_is_noticed_when_it_is_added() {
+    bad_step("grew to 3 members", |state, version| {
+        for number in 0..2 {
+            let id = TaskId::from_random(number);
+            state.put_task(Arc::new(Task {
+                id,
+                version,
+                ..first(state)
+            }));
+        }
+    });
+}
+
+#[test]
 fn broken_states_are_noticed() {
     broken("has no service", |state| {
         state.services.remove(&service_id(1));

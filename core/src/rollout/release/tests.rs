@@ -1,11 +1,12 @@
 use super::*;
 use crate::endpoints::{self, EndpointState};
 use crate::model::{
-    Availability, Condition, Dependency, EndpointMode, LbPolicy, NodeState, PortMode, Served,
-    ServiceMode, ServiceSpec, Task, TaskState, UpdateStrategy,
+    Availability, Condition, Dependency, EndpointMode, LbPolicy, NodeState, OperationAction,
+    OperationId, PortMode, Served, ServiceMode, ServiceSpec, Task, TaskState, UpdateStrategy,
 };
+use crate::operations::plan_move;
 use crate::round;
-use crate::testing::{World, ingress, service_id, spec, volume};
+use crate::testing::{World, ingress, node_id, service_id, spec, volume};
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
 pub(super) const BAKE: Duration = Duration::from_secs(60);
@@ -326,6 +327,50 @@ fn each_version_is_restarted_moved_and_scaled_with_its_own_image() {
     rig.world.scale(1, 1);
     rig.run(3);
     assert_eq!(rig.images(), "12");
+}
+
+/// Both versions run on the drained node of their volume, and each task has a replacement that finds no node.
+fn stranded() -> Rig {
+    let mut rig = Rig::new(|spec| {
+        spec.task.containers[0].image = "1".to_owned();
+        spec.task.containers[0].mounts = vec![volume("data")];
+    });
+    rig.run(30);
+    rig.world.update(1, canary);
+    rig.deploy("2");
+    rig.run(8);
+    let home = rig.world.state.volume("data").unwrap().node.clone();
+    let number = (1..=3).find(|&number| node_id(number) == home);
+    rig.world.availability(number.unwrap(), Availability::Drain);
+    rig.run(3);
+    assert_eq!(rig.images(), "1111111122");
+    rig
+}
+
+#[test]
+fn a_rejected_version_stops_although_no_replacement_finds_a_node() {
+    let mut rig = stranded();
+    rig.count((100, 100), (0, 300));
+    rig.run(3);
+    assert_eq!([rig.images(), rig.serving(80)], ["11111111", "1111"]);
+}
+
+#[test]
+fn a_volume_leaves_a_drained_node_after_a_promotion() {
+    let mut rig = stranded();
+    assert_eq!(rig.promote(), Ok(true));
+    let state = &rig.world.state;
+    let plan = state
+        .nodes()
+        .find_map(|node| plan_move(state, "data", node).unwrap());
+    let operation = plan.unwrap().operation(OperationId::from_random(1), BAKE);
+    rig.world
+        .ok(Command::BeginOperation(Box::new(operation.clone())));
+    rig.world.ok(Command::StepOperation(
+        operation.step(OperationAction::Hold),
+    ));
+    rig.run(3);
+    assert_eq!(rig.world.state.users_of(&operation).count(), 0);
 }
 
 #[test]

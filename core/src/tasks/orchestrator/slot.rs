@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::task_list::TaskList;
-use crate::model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Timestamp};
+use crate::model::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, Timestamp};
 use crate::scheduler::{is_displaced, is_evicted};
 use crate::state::State;
 
@@ -91,8 +91,9 @@ impl<'a> Slot<'a> {
     pub(crate) fn outgoing(&self, state: &State, service: &Service) -> TaskList<'a> {
         let (old, new) = self.by_version(service);
         match (best(&old), best(&new)) {
+            // After a release, each version may have a displaced task and a replacement.
+            (Some(old), _) if self.is_overtaken(service, old) => std::iter::once(old).collect(),
             (Some(_), Some(_)) => TaskList::default(),
-            (Some(old), None) if self.is_overtaken(service, old) => std::iter::once(old).collect(),
             (Some(stays), None) | (None, Some(stays)) => self.succeeded_by(state, service, stays),
             // The replacement was displaced as well. One of the two tasks is given up, and the next pass creates
             // another replacement.
@@ -129,11 +130,23 @@ impl<'a> Slot<'a> {
         let takes_over =
             stays.status.state == TaskState::Running || (!self.displaced.is_empty() && is_next());
         let nowhere = is_refused(stays);
+        // The loser of a release needs no replacement while the winner serves.
+        let is_winner = |task: &&Task| {
+            let node = task.node.as_ref().and_then(|id| state.node(id));
+            !service.is_held()
+                && !service.is_outdated(task)
+                && task.is_healthy()
+                && node.is_some_and(Node::is_ready)
+        };
+        let has_winner = self.displaced.iter().any(is_winner);
         // A task on a drained node continues for as long as no other node can run it. A constraint is strict: if
         // the node no longer meets it, the task ends even without a replacement. So does one whose volume is held.
         let displaced = self.displaced.iter().copied();
         let relieved = displaced.filter(|task| {
-            takes_over || (nowhere && is_evicted(state, task)) || state.hold_of(task).is_some()
+            takes_over
+                || (has_winner && service.is_outdated(task))
+                || (nowhere && is_evicted(state, task))
+                || state.hold_of(task).is_some()
         });
         // Tasks that serve are stopped last.
         others(&self.settled, Some(stays)).chain(relieved).collect()
