@@ -122,7 +122,7 @@ fn with_dependencies(packages: &[&str], known: &str, native: &str) -> Result<BTr
         .collect();
     ensure!(
         missing.is_empty(),
-        "not installed: {}; run integration-tests/install-prerequisites",
+        "not installed: {}; run integration-tests/install-prerequisites long",
         missing.join(", ")
     );
 

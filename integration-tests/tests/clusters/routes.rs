@@ -1,4 +1,4 @@
-//! Routes by name and path with real peers: curl, nginx, a WebSocket client and grpcurl.
+//! Routes by name and path with real peers: curl, nginx, and the WebSocket and gRPC libraries of Python.
 
 use std::path::Path;
 use std::{fs, thread};
@@ -10,7 +10,6 @@ use crate::cluster::{Cluster, SOON, check_refused, json_lines, text};
 
 const INSTALLED: &str = "/var/cache/swarmlet-tests/routes/installed";
 const PYTHON: &str = "/var/cache/swarmlet-tests/routes/bin/python";
-const GRPCURL: &str = "/var/cache/swarmlet-tests/grpcurl/bin/grpcurl";
 
 /// The name `shop.test` has three services with TLS. `plain.test` shares port 80 with its redirect.
 const FILE: &str = r#"
@@ -61,7 +60,7 @@ struct Client<'a> {
 fn real_peers_pass_through_routes_by_name_and_path() -> Result<()> {
     ensure!(
         Path::new(INSTALLED).exists(),
-        "grpcio and websockets are missing: run integration-tests/install-prerequisites"
+        "grpcio and websockets are missing: run integration-tests/install-prerequisites long"
     );
     let cluster = Cluster::with_programs()?;
     cluster.make_swarm(1)?;
@@ -190,28 +189,13 @@ impl Client<'_> {
         Ok(())
     }
 
-    /// grpcurl first asks for the schema, in a stream with messages in both directions.
     fn check_grpc(&self) -> Result<()> {
-        if !Path::new(GRPCURL).exists() {
-            eprintln!(
-                "SKIPPED gRPC, as {GRPCURL} is missing: install micromamba, and run integration-tests/install-prerequisites"
-            );
-            return Ok(());
-        }
-        let secure = format!("-cacert {}", self.root());
-        for (options, port) in [(secure.as_str(), 443), ("-plaintext", 80)] {
-            let address = self.host.address();
-            let call = |service: &str| {
-                let line = format!(
-                    "{options} -max-time 10 -authority grpc.test -d {{\"service\":\"{service}\"}} \
-                     {address}:{port} grpc.health.v1.Health/Check"
-                );
-                self.run(GRPCURL, &line)
-            };
-            let answer = wait_until(SOON, "a gRPC call", || call("").map(Some))?;
-            ensure!(answer.contains("\"SERVING\""), "{answer}");
-            let error = format!("{:#}", call("unknown").unwrap_err());
-            ensure!(error.contains("NotFound"), "{error}");
+        let script = self.directory.join("peers.py").display().to_string();
+        let (root, address) = (self.root(), self.host.address());
+        for target in [format!("{address}:443 {root}"), format!("{address}:80")] {
+            let line = format!("{script} call grpc.test {target}");
+            let said = wait_until(SOON, "a gRPC call", || self.run(PYTHON, &line).map(Some))?;
+            ensure!(said == "SERVING\nNOT_FOUND\n", "{target}: {said}");
         }
         Ok(())
     }

@@ -219,9 +219,7 @@ fn upgrade(hosts: &Hosts, system: &System<'_>) {
 #[test]
 fn systemd_starts_the_package_restarts_its_daemon_and_boots_with_it() {
     let hosts = host();
-    let Some(mut system) = System::make(&hosts[0], hosts.run_name()).unwrap() else {
-        return;
-    };
+    let mut system = System::make(&hosts[0], hosts.run_name()).unwrap();
     system.boot().unwrap();
     let package = build("0.1.3-1", hosts[0].namespace().directory()).unwrap();
     system.copy(&package, "/opt/swarmlet.deb").unwrap();

@@ -1,7 +1,7 @@
 //! A machine that boots: this machine's own system behind an overlay, with systemd as its first
 //! process, in separate namespaces and a separate control group. It has a host's network and engine.
 
-use std::{env, fs, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{Host, Output, Pid, Signal, cleanup, wait_until};
@@ -11,9 +11,6 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 
 /// How long a boot may take; it has one unit of its own beside the journal.
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
-
-/// The variable of a machine that is known not to be able to run systemd.
-const SKIP: &str = "SWARMLET_TEST_SKIP_SYSTEMD";
 
 /// Makes the disk: what is installed on this machine, without its services. All of it is mounted
 /// in the host's own mount namespace, so that it is still there after a reboot.
@@ -87,12 +84,10 @@ pub(crate) struct System<'a> {
 }
 
 impl<'a> System<'a> {
-    /// Puts a machine together; nothing where systemd cannot run here and [`SKIP`] says that this
-    /// is known, with the reason on standard error.
-    pub(crate) fn make(host: &'a Host, run: &str) -> Result<Option<Self>> {
+    pub(crate) fn make(host: &'a Host, run: &str) -> Result<Self> {
         ensure!(
             Path::new("/usr/lib/systemd/systemd").exists(),
-            "systemd is not installed; run integration-tests/install-prerequisites"
+            "systemd is not installed; run integration-tests/install-prerequisites long"
         );
         let directory = host.namespace().directory().join("system");
         fs::create_dir_all(&directory)?;
@@ -101,26 +96,15 @@ impl<'a> System<'a> {
             .success()?;
         let group = format!("{}/system", cleanup::control_group(run));
         let groups = host.run("sh", &["-ec", GROUPS, "sh", &directory, &group])?;
-        if groups.code != Some(0) {
-            let reason = format!(
-                "systemd needs a hierarchy of control groups of version 2, and this machine gives \
-                 none: {}",
-                groups.stderr.trim()
-            );
-            // A test that skips itself in silence shows nothing for as long as nobody reads.
-            ensure!(
-                env::var_os(SKIP).is_some(),
-                "{reason}; {SKIP}=1 leaves this test out"
-            );
-            eprintln!("SKIPPED, as {SKIP} says: {reason}");
-            return Ok(None);
-        }
-        Ok(Some(Self {
+        groups.success().context(
+            "systemd needs control groups of version 2: run this test on a machine that has them",
+        )?;
+        Ok(Self {
             host,
             directory,
             group,
             init: None,
-        }))
+        })
     }
 
     /// Switches the machine on and waits until everything that starts with it has started.

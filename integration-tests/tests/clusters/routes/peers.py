@@ -1,5 +1,6 @@
-"""Real peers for the test of routes: `serve` runs a gRPC server and a WebSocket server, `talk` is a WebSocket client."""
+"""Real peers for the test of routes: `serve` runs a gRPC server and a WebSocket server, `call` and `talk` are clients."""
 
+import queue
 import socket
 import ssl
 import sys
@@ -40,4 +41,33 @@ def talk(url, address, port, root):
         print(greeting, "Sec-WebSocket-Accept" in names)
 
 
-{"serve": serve, "talk": talk}[sys.argv[1]](*sys.argv[2:])
+def call(name: str, target: str, root: str = "") -> None:
+    import grpc
+    from grpc_health.v1 import health_pb2, health_pb2_grpc
+    from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
+
+    options = [("grpc.default_authority", name), ("grpc.enable_http_proxy", 0)]
+    if root:
+        with open(root, "rb") as file:
+            channel = grpc.secure_channel(target, grpc.ssl_channel_credentials(file.read()), options)
+    else:
+        channel = grpc.insecure_channel(target, options)
+
+    # A stream in both directions. Each question waits for the last answer, so a proxy that buffers fails.
+    questions: queue.Queue[object] = queue.Queue()
+    answers = reflection_pb2_grpc.ServerReflectionStub(channel).ServerReflectionInfo(iter(questions.get, None), 10)
+    for _ in range(2):
+        questions.put(reflection_pb2.ServerReflectionRequest(file_containing_symbol="grpc.health.v1.Health"))
+        assert next(answers).file_descriptor_response.file_descriptor_proto
+    questions.put(None)
+    assert not list(answers)
+
+    for service in ["", "unknown"]:
+        try:
+            answer = health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(service=service), 10)
+            print(answer.ServingStatus.Name(answer.status))
+        except grpc.RpcError as error:
+            print(error.code().name)
+
+
+{"serve": serve, "call": call, "talk": talk}[sys.argv[1]](*sys.argv[2:])

@@ -1,4 +1,4 @@
-//! The store against S3 servers that others have written, on loopback. `install-prerequisites` installs them.
+//! The store against S3 servers that others have written, on loopback. `install-prerequisites long` installs them.
 
 // Everything here is test code, but the lint knows it in `#[test]` functions only.
 #![allow(clippy::unwrap_used)]
@@ -43,12 +43,10 @@ async fn moto_accepts_the_signatures_and_the_documented_policy() {
 
 #[tokio::test]
 async fn seaweedfs_stores_lists_and_removes_sets() {
-    if !Path::new(WEED).exists() {
-        eprintln!(
-            "SKIPPED, as {WEED} is missing: install micromamba, and run integration-tests/install-prerequisites"
-        );
-        return;
-    }
+    assert!(
+        Path::new(WEED).exists(),
+        "{WEED} is missing: run integration-tests/install-prerequisites long"
+    );
     let directory = tempfile::tempdir().unwrap();
     let (_weed, url) = start_seaweedfs(directory.path());
     let (_script, store) = prepare("seaweedfs", &url);
