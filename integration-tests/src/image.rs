@@ -1,4 +1,4 @@
-//! Container images: most contain only a static binary, one contains Debian's programs.
+//! Container images: most contain only a static binary, two contain Debian's programs.
 
 use std::{
     collections::BTreeSet,
@@ -21,19 +21,23 @@ pub const WHOAMI_CHECK: [&str; 5] = [
     "--check-fall=2",
 ];
 
-/// What the image [`programs`](Image::programs) contains. `install-prerequisites` installs them.
-const PROGRAMS: [&str; 16] = [
-    "amqp-tools",
+/// What the image [`servers`](Image::servers) contains. `install-prerequisites` installs them.
+const SERVERS: [&str; 6] = [
     "base-files",
-    "bash",
     "busybox-static",
-    "coreutils",
     "dash",
-    "grep",
-    "hostname",
     "libc-bin",
     "nginx",
     "postgresql",
+];
+
+/// What the image [`programs`](Image::programs) adds. `install-prerequisites long` installs them.
+const PROGRAMS: [&str; 10] = [
+    "amqp-tools",
+    "bash",
+    "coreutils",
+    "grep",
+    "hostname",
     "python3-psycopg2",
     "python3-redis",
     "rabbitmq-server",
@@ -97,11 +101,24 @@ impl Image {
     ///
     /// If one of the packages is not installed.
     pub fn programs() -> Result<Self> {
-        let files = packages::files(&PROGRAMS)?;
+        Self::of_packages("programs", &[&SERVERS[..], &PROGRAMS].concat())
+    }
+
+    /// `servers`: the part of [`programs`](Self::programs) that `make test` needs: PostgreSQL, nginx and a shell.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn servers() -> Result<Self> {
+        Self::of_packages("servers", &SERVERS)
+    }
+
+    fn of_packages(name: &str, packages: &[&str]) -> Result<Self> {
+        let files = packages::files(packages)?;
         let postgresql = packages::postgresql(&files)?.display();
         let path = format!("{postgresql}:/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin");
         Ok(Self {
-            name: "programs".to_owned(),
+            name: name.to_owned(),
             instructions: vec![format!("ENV PATH={path} LANG=C.UTF-8")],
             content: Content::Files(files),
             entrypoint: Vec::new(),

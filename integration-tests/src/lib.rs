@@ -11,7 +11,7 @@
 //! This crate must not depend on swarmlet's internals. It starts the binary,
 //! runs the commands of a user, and checks what a client sees.
 //!
-//! Start reading at [`Hosts`], then [`Host`]. `tests/harness.rs` shows how to
+//! Start reading at [`Hosts`], then [`Host`]. `tests/clusters/harness.rs` shows how to
 //! use them, without swarmlet.
 
 mod binary;

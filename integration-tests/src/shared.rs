@@ -24,8 +24,9 @@ use crate::{Host, Hosts, Image};
 /// no more than two tests start containers.
 const TESTS_AT_ONCE: usize = 2;
 
-/// Hosts that no test currently uses, in their initial state. They are removed when the process ends.
-static FREE: Mutex<Vec<Hosts>> = Mutex::new(Vec::new());
+/// Hosts that no test currently uses, in their initial state, with the name of their image. They are removed
+/// when the process ends.
+static FREE: Mutex<Vec<(String, Hosts)>> = Mutex::new(Vec::new());
 
 static MACHINE: Machine = Machine::new();
 
@@ -33,14 +34,14 @@ static MACHINE: Machine = Machine::new();
 pub struct SharedHosts {
     /// `None` only during the drop.
     hosts: Option<Hosts>,
+    image: String,
     taken: Instant,
     is_reused: bool,
     _share: Share<'static>,
 }
 
 impl Hosts {
-    /// Returns hosts in their initial state, as after a [start](Self::start), for one test. All
-    /// tests of a binary must use the same image.
+    /// Returns hosts in their initial state, as after a [start](Self::start), for one test.
     ///
     /// # Errors
     ///
@@ -50,10 +51,10 @@ impl Hosts {
         let taken = Instant::now();
         let free = {
             let mut free = lock(&FREE);
-            let fitting = free
-                .iter()
-                .position(|hosts| hosts.iter().len() == usize::from(count));
-            fitting.map(|index| free.remove(index))
+            let fitting = free.iter().position(|(name, hosts)| {
+                *name == image.name && hosts.iter().len() == usize::from(count)
+            });
+            fitting.map(|index| free.remove(index).1)
         };
         let hosts = match free {
             Some(hosts) => {
@@ -64,6 +65,7 @@ impl Hosts {
         };
         Ok(SharedHosts {
             hosts: Some(hosts),
+            image: image.name.clone(),
             taken,
             is_reused: true,
             _share: share,
@@ -100,7 +102,7 @@ impl Drop for SharedHosts {
         // would share it with the processes that this one left.
         let paused = || hosts.iter().try_for_each(Host::pause_engine);
         match hosts.reset().and_then(|()| paused()) {
-            Ok(()) => lock(&FREE).push(hosts),
+            Ok(()) => lock(&FREE).push((self.image.clone(), hosts)),
             Err(error) => print(&format!(
                 "{test} left hosts that are now removed: {error:#}"
             )),

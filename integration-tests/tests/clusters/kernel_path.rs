@@ -31,16 +31,16 @@ fn of_service(listeners: &Value, service: &str) -> Result<Value> {
 }
 
 /// What the kernel path of a host says about a service.
-fn listener(host: &Host, service: &str) -> Result<Value> {
+pub(crate) fn listener(host: &Host, service: &str) -> Result<Value> {
     of_service(&status(host)?["kernel_path"]["listeners"], service)
 }
 
-fn count(listener: &Value, name: &str) -> u64 {
+pub(crate) fn count(listener: &Value, name: &str) -> u64 {
     listener["traffic"][name].as_u64().unwrap()
 }
 
 /// Waits until new connections to a service take this path on every host.
-fn all_use(cluster: &Cluster, service: &str, path: &str) -> Result<()> {
+pub(crate) fn all_use(cluster: &Cluster, service: &str, path: &str) -> Result<()> {
     wait_until(LATER, &format!("the {path} path for {service}"), || {
         for host in cluster.hosts.iter() {
             let listener = listener(host, service)?;

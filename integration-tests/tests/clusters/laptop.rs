@@ -22,7 +22,10 @@ use crate::{
 };
 
 /// The hosts as in the documentation. The SSH configuration of the computer has their addresses.
-const HOSTS: [&str; 3] = ["ubuntu@10.0.0.1", "ubuntu@10.0.0.2", "ubuntu@10.0.0.3"];
+pub(crate) const HOSTS: [&str; 3] = ["ubuntu@10.0.0.1", "ubuntu@10.0.0.2", "ubuntu@10.0.0.3"];
+
+/// The daemon's state on [`ready_machines`]. The engine mounts files from it, and shares `/dev` with the machine.
+pub(crate) const STATE: &str = "/dev/shm/state";
 
 /// The page that shows what `swarmlet up` prints.
 const PAGE: &str = include_str!("../../../docs/install.md");
@@ -82,6 +85,31 @@ pub(crate) fn machines<'a>(cluster: &'a Cluster, key: &str) -> Result<Vec<Machin
         let ended = started.into_iter().map(|one| one.join().unwrap());
         ended.collect()
     })
+}
+
+/// Three machines that the computer knows, and on which networks and configs work.
+pub(crate) fn ready_machines<'a>(
+    cluster: &'a Cluster,
+    computer: &Computer<'_>,
+) -> Result<Vec<Machine<'a>>> {
+    let machines = machines(cluster, &computer.key()?)?;
+    let mut keys = Vec::new();
+    for machine in &machines {
+        machine.share("/sys/fs/bpf")?;
+        // The kernel path has counters for each processor.
+        machine.share("/sys/devices/system/cpu")?;
+        machine.done(&format!(
+            "mkdir /etc/swarmlet && echo SWARMLET_DATA_DIR={STATE} >/etc/swarmlet/swarmlet.env"
+        ))?;
+        keys.push(machine.done("cat /etc/ssh/test.pub")?);
+    }
+    computer.trust(&keys)?;
+    for host in HOSTS {
+        wait_until(SOON, "an SSH server", || {
+            computer.run(&["ssh", host, "true"])?.success().map(Some)
+        })?;
+    }
+    Ok(machines)
 }
 
 fn up(computer: &Computer<'_>, hosts: &[&str]) -> Result<Output> {

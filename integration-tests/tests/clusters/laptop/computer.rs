@@ -22,7 +22,7 @@ const SSH: &str = "#!/bin/sh\nexec /usr/bin/ssh -F \"${0%/*}/config\" \"$@\"\n";
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 254);
 
 /// Seconds after which a command is ended.
-const LIMIT: &str = "120";
+const LIMIT: &str = "300";
 
 pub(crate) struct Computer<'a> {
     namespace: &'a Namespace,

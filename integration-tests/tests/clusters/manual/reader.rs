@@ -47,10 +47,6 @@ test) echo "this test is a part of the tests" ;;
 esac
 "#;
 
-/// The engine mounts files from the daemon's state. It runs outside of the machine, and shares only `/dev` with it.
-const SETTINGS: &str =
-    "mkdir /etc/swarmlet && echo SWARMLET_DATA_DIR=/dev/shm/state >/etc/swarmlet/swarmlet.env";
-
 pub(super) struct Reader<'a> {
     cluster: &'a Cluster,
     computer: Computer<'a>,
@@ -62,16 +58,7 @@ impl<'a> Reader<'a> {
     pub(super) fn new(cluster: &'a Cluster) -> Result<Self> {
         cluster.hosts.iter().try_for_each(provide_images)?;
         let computer = Computer::new(cluster.hosts.client())?;
-        let machines = laptop::machines(cluster, &computer.key()?)?;
-        for machine in &machines {
-            // The container network needs it.
-            machine.share("/sys/fs/bpf")?;
-            machine.done(SETTINGS)?;
-        }
-        let keys = machines
-            .iter()
-            .map(|machine| machine.done("cat /etc/ssh/test.pub"));
-        computer.trust(&keys.collect::<Result<Vec<_>>>()?)?;
+        let machines = laptop::ready_machines(cluster, &computer)?;
 
         let authority = start_authority(cluster, computer.directory())?;
         let (root, host) = (&authority.root, cluster.hosts[1].address());

@@ -3,6 +3,7 @@
 
 use std::{
     fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -130,6 +131,16 @@ impl<'a> Machine<'a> {
         let target = format!("{}{directory}", self.root);
         let words = ["--bind", "-o", "X-mount.mkdir", directory, &target];
         self.host.run("mount", &words)?.success().map(drop)
+    }
+
+    /// Lets the machine's daemon see the engine's volumes, and answer the commands that a test types on the host.
+    pub(crate) fn connect_to_host(&self) -> Result<()> {
+        let data = self
+            .host
+            .docker(&["info", "--format", "{{.DockerRootDir}}"])?;
+        self.share(data.success()?.trim())?;
+        let socket = format!("{}/run/swarmlet/swarmlet.sock", self.root);
+        Ok(symlink(socket, self.host.socket())?)
     }
 
     /// Makes a shell script think that systemd runs, or does not.

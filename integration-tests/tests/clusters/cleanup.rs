@@ -1,4 +1,6 @@
 //! What a run of tests leaves on the machine: nothing, however it ends. Needs root.
+//!
+//! Each test is alone, because the kernel would give the number of a removed namespace to the hosts of another test.
 
 use std::{
     fs,
@@ -9,7 +11,9 @@ use std::{
 
 use anyhow::{Context, Result};
 use rustix::process::kill_process;
-use swarmlet_integration_tests::{Hosts, Image, Process, Signal, cleanup, processes, wait_until};
+use swarmlet_integration_tests::{
+    Hosts, Image, Process, Signal, alone, cleanup, processes, wait_until,
+};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -26,6 +30,7 @@ fn traces(run: &str, networks: &[u64]) -> Result<Vec<Process>> {
 
 #[test]
 fn nothing_stays_behind() {
+    let _alone = alone().unwrap();
     let server = Path::new(env!("CARGO_BIN_EXE_hostname-server"));
     let image = Image::new("hostname-server", server, &[]);
     let hosts = Hosts::start(2, &image).unwrap();
@@ -128,6 +133,7 @@ fn run_of(directory: &Path) -> &str {
 
 #[test]
 fn a_test_that_is_killed_leaves_nothing() {
+    let _alone = alone().unwrap();
     let (mut child, directory) = other_run().unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
@@ -140,6 +146,7 @@ fn a_test_that_is_killed_leaves_nothing() {
 
 #[test]
 fn what_a_killed_reaper_left_is_removed_by_the_next_run() {
+    let _alone = alone().unwrap();
     let (mut child, directory) = other_run().unwrap();
     let parent = i32::try_from(child.id()).unwrap();
     let all = processes().unwrap();
@@ -150,7 +157,7 @@ fn what_a_killed_reaper_left_is_removed_by_the_next_run() {
     kill_process(reaper.pid, Signal::KILL).unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
-    // Another test of this file may start a run at this moment and clean up
+    // Another process may start a run at this moment and clean up
     // first: what counts is that it is gone in the end, and the living are not.
     let (mut living, kept) = other_run().unwrap();
     cleanup::remove_dead_runs().unwrap();
