@@ -29,7 +29,7 @@ fn releases() -> Vec<(PathBuf, TempDir)> {
         (archive, dir)
     };
     let releases: Vec<_> = archives.map(|file| unpack(file.unwrap().path())).collect();
-    assert!(releases.len() >= 2);
+    assert!(releases.len() >= 3);
     releases
 }
 

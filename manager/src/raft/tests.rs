@@ -9,6 +9,7 @@ mod faults;
 mod fuzz;
 pub(super) mod network;
 mod oracle;
+mod releases;
 #[path = "../../../integration-tests/src/seed.rs"]
 mod seed;
 mod single;

@@ -35,6 +35,8 @@ mod pulls;
 mod read_ahead;
 mod recent;
 mod record;
+#[cfg(test)]
+mod release_tests;
 mod resolve;
 mod rotation;
 mod shutdown;

@@ -73,7 +73,7 @@ fn path(scope: &Scope) -> PathBuf {
     scope.dir.join("images")
 }
 
-fn load(path: &Path) -> io::Result<Record> {
+pub(super) fn load(path: &Path) -> io::Result<Record> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Record::new()),
         bytes => bytes?,

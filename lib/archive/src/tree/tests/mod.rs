@@ -3,6 +3,7 @@
 mod changes;
 mod format;
 mod refusals;
+mod releases;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

@@ -1,0 +1,23 @@
+//! The archives of `record-objects`, for the unit tests of several crates. README.md describes their content.
+
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+/// The archive of each release, unpacked into a directory whose name starts with that of the archive.
+pub(crate) fn objects() -> Vec<TempDir> {
+    let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let mut folders = parents.map(|parent| parent.join("integration-tests/releases/objects"));
+    let mut unpacked = Vec::new();
+    for archive in folders.find_map(|folder| folder.read_dir().ok()).unwrap() {
+        let archive = archive.unwrap();
+        let dir = TempDir::with_prefix(archive.file_name()).unwrap();
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(archive.path()).current_dir(&dir);
+        assert!(tar.status().unwrap().success());
+        unpacked.push(dir);
+    }
+    assert!(!unpacked.is_empty());
+    unpacked
+}

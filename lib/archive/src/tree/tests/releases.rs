@@ -1,0 +1,69 @@
+//! Opens the backups of volumes that releases have written: see `integration-tests/releases/README.md`.
+
+#[path = "../../../../../integration-tests/releases/recorded.rs"]
+mod recorded;
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::{assert_same, directory, shell};
+use crate::sealed::{Key, Kind, Reader};
+use crate::tree::{decode, encode, entry, unpack};
+
+/// Makes the files that `record-objects` puts into the volume, without their attribute.
+const FILES: &str =
+    "mkdir folder; printf text >folder/file; ln folder/file folder/second; ln -s folder/file link
+    mkfifo pipe; truncate -s 1M sparse; printf end >>sparse
+    chmod -R u=rwX,g=rX,o= .; find . -exec touch -h -d @1700000000.5 {} +";
+
+fn open(dir: &Path, file: &str, kind: Kind, volume: &str) -> Reader<File> {
+    let key = fs::read_to_string(dir.join("backups/key")).unwrap();
+    let file = File::open(dir.join("backups").join(file)).unwrap();
+    let reader = Reader::open(file, &key.trim().parse::<Key>().unwrap()).unwrap();
+    assert_eq!(
+        (reader.header().kind, reader.header().name.as_str()),
+        (kind, volume)
+    );
+    reader
+}
+
+#[test]
+fn a_backup_of_files_opens_whole() {
+    let expected = directory();
+    shell(expected.path(), FILES);
+    let (file, flags) = (
+        expected.path().join("folder/file"),
+        rustix::fs::XattrFlags::empty(),
+    );
+    rustix::fs::setxattr(&file, "user.note", b"kept", flags).unwrap();
+    let own = file.metadata().unwrap();
+    for dir in recorded::objects() {
+        let mut backup = open(dir.path(), "files.backup", Kind::Volume, "shop_data");
+        // Only root can give files away, so the owners are checked and replaced in the stream.
+        let mut stream = Vec::new();
+        while let Some(mut next) = decode::entry(&mut backup).unwrap() {
+            let properties = &mut next.properties;
+            assert_eq!((properties.uid, properties.gid), (70, 71));
+            (properties.uid, properties.gid) = (own.uid(), own.gid());
+            encode::entry(&mut stream, &next).unwrap();
+            if let entry::Kind::File { extents, .. } = &next.kind {
+                let length = entry::stored(extents).next_multiple_of(entry::BLOCK as u64);
+                io::copy(&mut backup.by_ref().take(length), &mut stream).unwrap();
+            }
+        }
+        encode::end(&mut stream).unwrap();
+        let found = directory();
+        unpack(&stream[..], found.path()).unwrap();
+        assert_same(expected.path(), found.path());
+    }
+}
+
+#[test]
+fn a_dump_opens_whole() {
+    for dir in recorded::objects() {
+        let dump = open(dir.path(), "dump.backup", Kind::Dump, "shop_rows");
+        assert_eq!(io::read_to_string(dump).unwrap(), "rows\n");
+    }
+}

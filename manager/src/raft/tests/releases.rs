@@ -1,0 +1,277 @@
+//! Opens the logs, snapshots, backups and images that releases have stored: see `integration-tests/releases/README.md`.
+
+#[path = "../../../../integration-tests/releases/recorded.rs"]
+mod recorded;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+
+use openraft::EntryPayload;
+use prost::Message;
+use swarmlet_archive::sealed::{Key, Kind, Reader};
+use swarmlet_core::command::{Command, Proposal};
+use swarmlet_core::model::{Cluster, Digest, Service, StoredImage, Version};
+use swarmlet_core::state::State;
+use swarmlet_core::{apply, deployment, orchestrator, scheduler, schema, triggers};
+use swarmlet_proto::blobs::{Decoder, digest_of};
+use swarmlet_proto::{encode_comparable, encode_snapshot, v1};
+
+use crate::raft::{machine, state_hash, storage};
+use crate::{Backup, BackupSource};
+
+/// The commands that no recorded log has. A new one is listed here until `record-objects` has recorded its release.
+const NOT_RECORDED: &[&str] = &[
+    // No program proposes it.
+    "KeepTask",
+    // These need managers of two versions.
+    "RaiseSchema",
+    "RetireFile",
+    // These need EC2.
+    "SetInstance",
+    "SetNotice",
+];
+
+/// What a manager's files lead to.
+#[derive(Default)]
+struct History {
+    /// The state after each entry.
+    states: BTreeMap<u64, State>,
+    /// The names of the commands that were accepted.
+    commands: BTreeSet<String>,
+}
+
+fn replay(node: &Path) -> History {
+    let record = fs::read(node.join("node.json")).unwrap();
+    let record: serde_json::Value = serde_json::from_slice(&record).unwrap();
+    let dir = node.join("raft");
+    let files = storage::reopen(&dir, record["node"]["raft_id"].as_u64().unwrap()).unwrap();
+    let (mut state, last) = files.stored.map_or_else(Default::default, |stored| {
+        (
+            machine::decode(&stored.state).unwrap(),
+            stored.meta.last_log_id,
+        )
+    });
+    let mut history = History::default();
+    for entry in files.store.entries_after(&dir, last).unwrap() {
+        let EntryPayload::Normal(payload) = &entry.payload else {
+            continue;
+        };
+        let (proposal, outcome) =
+            machine::apply_payload(&mut state, entry.log_id, payload).unwrap();
+        let results = proposal.commands.iter().zip(outcome.results);
+        for (command, _) in results.filter(|(_, result)| result.is_ok()) {
+            history.commands.insert(first_word(&format!("{command:?}")));
+        }
+        history.states.insert(entry.log_id.index, state.clone());
+    }
+    history
+}
+
+fn first_word(text: &str) -> String {
+    text.chars().take_while(char::is_ascii_alphabetic).collect()
+}
+
+fn key(dir: &Path) -> String {
+    let text = fs::read_to_string(dir.join("backups/key")).unwrap();
+    text.trim().to_owned()
+}
+
+fn unseal(dir: &Path, name: &str, kind: Kind) -> Vec<u8> {
+    let file = File::open(dir.join("backups").join(name)).unwrap();
+    let mut reader = Reader::open(file, &key(dir).parse::<Key>().unwrap()).unwrap();
+    assert_eq!(reader.header().kind, kind);
+    let mut content = Vec::new();
+    reader.read_to_end(&mut content).unwrap();
+    content
+}
+
+fn saved_state(dir: &Path) -> State {
+    machine::decode(&unseal(dir, "cluster.backup", Kind::Cluster)).unwrap()
+}
+
+/// Managers of both versions compare these hashes during an upgrade.
+#[test]
+fn each_step_leads_to_the_state_that_the_release_computed() {
+    for dir in recorded::objects() {
+        for (name, host) in [("log", "host1"), ("restored", "host3")] {
+            let path = dir.path().join(name);
+            let history = replay(&path.join(host));
+            let hashes = fs::read_to_string(path.with_extension("hashes")).unwrap();
+            assert!(!hashes.is_empty());
+            for line in hashes.lines() {
+                let (index, hash) = line.split_once(' ').unwrap();
+                let state = &history.states[&index.parse::<u64>().unwrap()];
+                assert_eq!(
+                    Digest(state_hash(state)).hex(),
+                    hash,
+                    "{path:?}: entry {index}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn the_logs_have_every_command() {
+    let source = include_str!("../../../../core/src/command.rs");
+    let (_, variants) = source.split_once("pub enum Command {").unwrap();
+    let lines = variants.lines().take_while(|line| *line != "}");
+    let names = lines
+        .filter_map(|line| line.strip_prefix("    "))
+        .map(first_word);
+    let mut missing: BTreeSet<_> = names.filter(|name| !name.is_empty()).collect();
+    for dir in recorded::objects() {
+        for host in ["log/host1", "restored/host3"] {
+            missing = &missing - &replay(&dir.path().join(host)).commands;
+        }
+    }
+    assert_eq!(Vec::from_iter(missing), NOT_RECORDED);
+}
+
+#[test]
+fn the_backups_have_every_kind_of_object() {
+    let mut all = v1::Snapshot::default();
+    for dir in recorded::objects() {
+        all.merge(&encode_snapshot(&saved_state(dir.path()))[..])
+            .unwrap();
+    }
+    // The pattern names every field, so a new kind of object does not compile until it is added here. Ignore it like
+    // `version` until `record-objects` has recorded its release.
+    macro_rules! check {
+        ($($kind:ident)+) => {
+            let v1::Snapshot { version: _, time_ms: _, $($kind),+ } = all;
+            $(assert!(!$kind.as_slice().is_empty(), "no {}", stringify!($kind));)+
+        };
+    }
+    check!(
+        cluster leader nodes networks files images blobs volumes node_volumes operations services tasks specs
+        notifier backup_schedule acme_account certificates deployments staged
+    );
+}
+
+#[test]
+fn every_kind_of_service_is_recorded() {
+    for dir in recorded::objects() {
+        let state = saved_state(dir.path());
+        // The service of a step or of `swarmlet run` is removed when it has ended.
+        let history = replay(&dir.path().join("log/host1"));
+        let mut earlier = history.states.values().flat_map(State::services);
+        assert!(earlier.any(|it| it.spec.one_off.is_some()));
+        let has = |test: fn(&Service) -> bool| state.services().any(test);
+        assert!(has(|it| it.spec.task.has_sidecars()));
+        assert!(has(|it| !it.spec.pre_start.is_empty()));
+        assert!(has(|it| it.spec.triggers.schedule.is_some()));
+        assert!(has(|it| it.spec.autoscale.is_some()));
+        assert!(has(|it| !it.spec.task.blobs().is_empty()));
+        assert!(has(|it| it
+            .spec
+            .ports
+            .iter()
+            .any(|port| port.options.route.is_some())));
+        assert!(has(|it| it
+            .update_status
+            .iter()
+            .any(|update| update.release.is_some())));
+    }
+}
+
+#[tokio::test]
+async fn a_backup_of_the_cluster_opens_whole() {
+    for dir in recorded::objects() {
+        let dir = dir.path();
+        let history = replay(&dir.join("log/host1"));
+        let sealed = fs::read(dir.join("backups/cluster.backup")).unwrap();
+        let (_, running) = history.states.last_key_value().unwrap();
+        let backup = Backup::open_own(BackupSource::Sealed(sealed), running)
+            .await
+            .unwrap();
+        assert_eq!(backup.state, history.states[&backup.state.version().0]);
+        assert_eq!(
+            encode_comparable(&backup.state),
+            unseal(dir, "cluster.backup", Kind::Cluster)
+        );
+
+        let sets = dir.join("backups/sets").to_str().unwrap().parse().unwrap();
+        let set = Backup::open(BackupSource::Stored(sets), &key(dir))
+            .await
+            .unwrap();
+        assert_eq!(set.state, history.states[&set.state.version().0]);
+        let volumes = set.returning_volumes().into_iter().map(|(name, _)| name);
+        assert_eq!(Vec::from_iter(volumes), ["shop_data"]);
+        assert_eq!(set.dumps, ["shop_rows"]);
+    }
+}
+
+#[test]
+fn stored_images_open_on_nodes_and_in_backups() {
+    for dir in recorded::objects() {
+        let (dir, state) = (dir.path(), saved_state(dir.path()));
+        let saved =
+            |name: &str| unseal(dir, &format!("cluster.backup.images/{name}"), Kind::Images);
+        let index = v1::ImageList::decode(&saved("index")[..]).unwrap();
+        let images = index.images.into_iter().map(|listed| listed.image.unwrap());
+        let images = images.map(|image| StoredImage::try_from(image).unwrap());
+        assert_eq!(
+            Vec::from_iter(images),
+            Vec::from_iter(state.images().cloned())
+        );
+        assert_eq!(
+            state.blobs().count(),
+            3,
+            "a config, a layer and a directory"
+        );
+        for digest in state.blobs().map(|blob| blob.digest) {
+            let file = File::open(dir.join("log/host2/agent/blobs").join(digest.hex())).unwrap();
+            let mut content = Vec::new();
+            Decoder::new(file, digest)
+                .unwrap()
+                .read_to_end(&mut content)
+                .unwrap();
+            assert_eq!(
+                [digest_of(&content), digest_of(&saved(&digest.hex()))],
+                [digest; 2]
+            );
+        }
+    }
+}
+
+#[test]
+fn an_upgrade_replaces_no_task_and_runs_no_step_or_job() {
+    for dir in recorded::objects() {
+        let before = saved_state(dir.path());
+        let (mut state, now) = (before.clone(), before.time());
+        let commit = |state: &mut State, command: Command| {
+            let index = Version(state.version().0 + 1);
+            apply::apply(state, index, &Proposal::new(now, vec![command]))
+                .remove(0)
+                .unwrap();
+            check_idle(state);
+        };
+        check_idle(&state);
+        for node in before.nodes() {
+            let mut description = node.description.clone();
+            description.schema = Cluster::SCHEMA;
+            let command = schema::describe(&state, schema::FEATURES, node, &description);
+            commit(&mut state, command);
+        }
+        let raise = schema::advance(&state).expect("the schema is raised after a release");
+        commit(&mut state, raise);
+        assert!(before.tasks().eq(state.tasks()) && before.services().eq(state.services()));
+    }
+}
+
+#[track_caller]
+fn check_idle(state: &State) {
+    let now = state.time();
+    let mut decisions = orchestrator::reconcile(state, now, 1);
+    decisions.extend(scheduler::schedule(state, now, 1));
+    decisions.extend(triggers::advance(state, now).into_iter().map(Into::into));
+    decisions.extend(
+        deployment::advance(state, now, 1)
+            .into_iter()
+            .map(Into::into),
+    );
+    assert!(decisions.is_empty(), "{decisions:?}");
+}
