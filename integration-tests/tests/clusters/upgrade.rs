@@ -1,5 +1,7 @@
 //! Clusters that a released program has made run on with today's program. The releases are built from git.
 
+mod stack;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +14,12 @@ use crate::cluster::{Cluster, LATER, SOON, json_lines, text};
 use crate::updates::traffic::Traffic;
 
 const FORMAT_1: &str = "6c5eae19";
-/// The last release. Hosts are upgraded from it one after the other.
-pub(crate) const PREVIOUS: &str = "7270d053";
+/// The last release of version 0.1.0. From here on, hosts are upgraded one after the other.
+pub(crate) const FORMAT_2: &str = "7270d053";
+/// Version 0.2.0, the last release.
+const FORMAT_3: &str = "a314a1f3";
 
-/// Flags of `service create` that the last release does not know.
+/// Flags of `service create` that version 0.1.0 does not know.
 const NEW_FEATURE: &str = "--check-http /health --check-host example.com -p 83:80";
 
 const STACK: &str = r#"
@@ -144,7 +148,12 @@ fn check(commit: &str, story: fn(&Cluster, &Path, &Path) -> Result<()>) {
 
 #[test]
 fn hosts_of_the_last_release_are_upgraded_one_by_one_under_load() {
-    check(PREVIOUS, one_by_one);
+    check(FORMAT_3, stack::runs_nothing_again);
+}
+
+#[test]
+fn hosts_of_format_2_are_upgraded_one_by_one_under_load() {
+    check(FORMAT_2, one_by_one);
 }
 
 #[test]
@@ -186,20 +195,23 @@ fn one_by_one(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
         check_same_states(cluster)?;
         assert!(!run(first, program, &deploy)?.contains("updated"));
     }
-    traffic.untouched("an upgrade from the last release");
+    traffic.untouched("an upgrade from format 2");
     check_still_running(cluster, &containers);
     run(first, new, &feature)?;
+    check_no_way_back(cluster, old)?;
+    check_still_running(cluster, &containers);
+    Ok(())
+}
 
-    // Now the old program refuses the log, and the new one continues.
+/// Once all managers are upgraded, the old program refuses the log, and the new one continues.
+fn check_no_way_back(cluster: &Cluster, old: &Path) -> Result<()> {
     let host = &cluster.hosts[1];
     stop(host)?;
     let refusal = format!("{:#}", run(host, old, "daemon").unwrap_err());
     assert!(refusal.contains("written by a newer version"), "{refusal}");
     cluster.start_daemon(host)?;
     cluster.all_ready()?;
-    check_same_states(cluster)?;
-    check_still_running(cluster, &containers);
-    Ok(())
+    check_same_states(cluster)
 }
 
 fn all_at_once(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {

@@ -26,6 +26,20 @@ services:
     deploy:
       placement: {constraints: [node.hostname == machine2]}
       update_config: {order: start-first}
+  # An upgrade must not repeat the step, start the job or replace the sidecar.
+  worker:
+    image: busybox
+    command: [sleep, "86400"]
+    pre_start: [{command: ["true"]}]
+  helper:
+    image: busybox
+    command: [sleep, "86400"]
+    network_mode: service:worker
+jobs:
+  report:
+    image: busybox
+    command: ["true"]
+    triggers: {schedule: ["0 3 29 2 *"]}
 configs:
   page:
     content: |

@@ -47,9 +47,9 @@ pub(crate) fn disturbs_no_client(laptop: &Laptop) -> Result<()> {
     shop::wait_for_answers(laptop)
 }
 
-/// The running containers of both machines, with their start times.
+/// The containers of both machines, with their start times. Those of steps and jobs have ended.
 fn containers(laptop: &Laptop) -> Result<Vec<String>> {
-    let list = "docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}' $(docker ps --quiet | sort)";
+    let list = "docker inspect --format '{{.Name}} {{.Id}} {{.State.StartedAt}}' $(docker ps --all --quiet | sort)";
     laptop
         .machines()
         .iter()

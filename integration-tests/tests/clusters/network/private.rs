@@ -10,14 +10,14 @@ use swarmlet_integration_tests::{Host, Image, sibling_binary, swarmlet_binary, w
 
 use super::{container, peer};
 use crate::cluster::{Cluster, LATER, SOON};
-use crate::upgrade::{PREVIOUS, release, run, switch};
+use crate::upgrade::{FORMAT_2, release, run, switch};
 
 pub(crate) const CREATE: &str = "service create --stop-signal SIGKILL --update-monitor 1s";
 const REPLACE: &str = "service update --force db";
 
 #[test]
 fn private_ports_and_internal_networks_stay_private() {
-    let (old, new) = (release(PREVIOUS).unwrap(), swarmlet_binary().unwrap());
+    let (old, new) = (release(FORMAT_2).unwrap(), swarmlet_binary().unwrap());
     let cluster = Cluster::of(2).unwrap();
     start(&cluster, &old).unwrap();
     upgrade(&cluster, &new).unwrap();

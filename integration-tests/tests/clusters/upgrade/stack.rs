@@ -1,0 +1,110 @@
+//! An upgrade under a stack with a step, jobs, a sidecar, a canary, a route and a stored image.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+use swarmlet_integration_tests::Image;
+
+use super::{STACK, check_no_way_back, check_same_states, check_still_running, run, switch};
+use crate::cluster::Cluster;
+use crate::updates::traffic::Traffic;
+
+/// Extends [`STACK`]. Each step and each job adds a line to one file, which all hosts share. The schedule is due only on
+/// a leap day.
+const MORE: &str = r#"
+services:
+  api:
+    build: {context: api, dockerfile_inline: "FROM busybox\nCOPY index.html /"}
+    command: [httpd, -f, -p, "8080"]
+    ports: [{published: 81, target: 8080, x-path: /}]
+    volumes: ["RUNS:/runs"]
+    pre_start: [{command: [sh, -c, "echo step >>/runs"]}]
+    depends_on: {seed: {condition: service_completed_successfully}}
+    deploy: {replicas: 2}
+    x-update-canary: 50%
+  helper:
+    image: busybox
+    command: [sleep, "3600"]
+    network_mode: service:api
+  seed:
+    image: busybox
+    command: [sh, -c, "echo seed >>/runs"]
+    volumes: ["RUNS:/runs"]
+    deploy: {mode: replicated-job}
+jobs:
+  report:
+    image: busybox
+    command: [sh, -c, "echo report >>/runs"]
+    volumes: ["RUNS:/runs"]
+    triggers: {schedule: ["0 3 29 2 *"]}
+"#;
+
+pub(super) fn runs_nothing_again(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+    let first = &cluster.hosts[0];
+    cluster
+        .hosts
+        .import(&Image::new("busybox", Path::new("/bin/busybox"), &[]))?;
+    let directory = first.namespace().directory();
+    let runs = directory.join("runs").display().to_string();
+    fs::create_dir_all(directory.join("api"))?;
+    for (name, content) in [
+        ("compose.yaml", STACK),
+        ("more.yaml", &MORE.replace("RUNS", &runs)),
+        ("password.txt", "not a secret"),
+        ("api/index.html", "api"),
+        ("runs", ""),
+    ] {
+        fs::write(directory.join(name), content)?;
+    }
+    let deploy = format!(
+        "stack deploy -c {0}/compose.yaml -c {0}/more.yaml shop",
+        directory.display()
+    );
+    run(first, old, &deploy)?;
+    run(first, old, "run shop_report")?;
+    let tasks = || -> Result<BTreeSet<String>> {
+        Ok(run(first, old, "stack ps --quiet shop")?
+            .lines()
+            .map(str::to_owned)
+            .collect())
+    };
+    let (containers, before) = (cluster.started()?, tasks()?);
+    assert!(containers.len() >= 13, "{containers:?}");
+    run(
+        first,
+        old,
+        "service create --name side --mode global whoami",
+    )?;
+    let traffic = Traffic::start(cluster, 80)?;
+
+    // A manager can go back as long as another one has not been upgraded.
+    switch(cluster, &cluster.hosts[1], new)?;
+    switch(cluster, &cluster.hosts[1], old)?;
+
+    for (number, program) in [(1, new), (0, old), (2, old), (3, new)] {
+        switch(cluster, &cluster.hosts[number], new)?;
+        // Leaders and agents of both versions start tasks. A setting of the release does not wait for the upgrade.
+        let update = "service update --update-parallelism 0 --update-monitor 1s";
+        run(
+            first,
+            program,
+            &format!("{update} --domainname d{number}.test side"),
+        )?;
+        let said = run(first, program, &deploy)?;
+        assert!(!said.contains("updated"), "{said}");
+        check_same_states(cluster)?;
+    }
+    traffic.untouched("an upgrade from the last release");
+    check_no_way_back(cluster, old)?;
+    check_still_running(cluster, &containers);
+    assert_eq!(tasks()?, before);
+    assert_eq!(fs::read_to_string(&runs)?, "seed\nstep\nreport\n");
+
+    // The job and the stored image still work.
+    run(first, new, "run shop_report")?;
+    assert_eq!(fs::read_to_string(&runs)?, "seed\nstep\nreport\nreport\n");
+    assert_eq!(run(first, new, "run shop_api cat /index.html")?, "api");
+    Ok(())
+}
