@@ -7,13 +7,14 @@ mod list;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use serde_json::json;
 use swarmlet_core::model::{
-    Content, FileId, FileKind, FileSpec, Network, NetworkId, NetworkSpec, Role, Service,
-    StoredFile, TaskState, Version,
+    Content, Deployment, DeploymentId, DeploymentState, FileId, FileKind, FileSpec, Network,
+    NetworkId, NetworkSpec, Role, Service, StoredFile, TaskState, Version,
 };
 use swarmlet_lb::status::{Status, Traffic};
 
@@ -127,26 +128,33 @@ fn metrics_of_the_balancer_stay() {
     });
 }
 
-/// Otherwise the lists of the next release would lack its fields.
+/// Otherwise the lists of the next release would lack its exit code and its fields.
 #[test]
-fn the_scenario_has_every_command_that_prints_json() {
+fn the_scenario_has_every_command() {
+    /// These change the machine, need other machines, or do not end.
+    const LEFT_OUT: [&str; 7] = [
+        "context use",
+        "daemon",
+        "demo",
+        "down",
+        "install",
+        "uninstall",
+        "up",
+    ];
     let steps = list::scenario();
     let program = Cli::command();
-    for group in program.get_subcommands() {
+    let mut missing = BTreeSet::new();
+    for group in program.get_subcommands().filter(|it| !it.is_hide_set()) {
         let name = group.get_name();
         let inner = group
             .get_subcommands()
-            .map(|one| (format!("{name} {}", one.get_name()), one));
-        for (path, command) in inner.chain([(name.to_owned(), group)]) {
-            if command
-                .get_arguments()
-                .any(|flag| flag.get_id() == "format")
-            {
-                let is_run = steps.iter().any(|(_, step)| step.starts_with(&path));
-                assert!(is_run, "scenario.txt has no step for `{path}`");
-            }
-        }
+            .map(|one| format!("{name} {}", one.get_name()));
+        missing.extend(inner.chain([name.to_owned()]));
     }
+    for (_, step) in steps {
+        missing.retain(|path| !format!("{step} ").starts_with(&format!("{path} ")));
+    }
+    assert_eq!(Vec::from_iter(missing), LEFT_OUT);
 }
 
 /// Steps of the scenario, each with its output for sample objects.
@@ -198,7 +206,7 @@ fn printed() -> Vec<(&'static str, String)> {
         ("config inspect page", inspected_file(FileKind::Config)),
         (
             "stack ls --format json",
-            rows(&[StackRow::new("shop".to_owned(), 1, None)]),
+            rows(&[StackRow::new("shop".to_owned(), 1, Some(&deployment()))]),
         ),
         (
             "lb status --format json",
@@ -252,6 +260,27 @@ fn file(kind: FileKind) -> StoredFile {
     }
 }
 
+fn deployment() -> Deployment {
+    Deployment {
+        id: DeploymentId::from_random(1),
+        stack: "shop".to_owned(),
+        number: 1,
+        user: String::new(),
+        started_at: NOW,
+        ended_at: Some(NOW),
+        state: DeploymentState::Succeeded,
+        failure: None,
+        restores: None,
+        rolls_back: false,
+        patience: Duration::ZERO,
+        services: Vec::new(),
+        others: Vec::new(),
+        files: Vec::new(),
+        applied: Vec::new(),
+        completed: Vec::new(),
+    }
+}
+
 fn network() -> Network {
     Network {
         id: NetworkId::from_random(1),
@@ -275,7 +304,7 @@ fn balancer() -> Status {
     let listener = json!({
         "port": 443, "protocol": "udp", "listen_address": "127.0.0.1", "names": ["shop.test"], "service": "web",
         "bound": ["127.0.0.1:443"], "accepted": 0, "unserved": 0, "traffic": traffic, "connect_times": times,
-        "endpoints": [endpoint], "route": {"requests": {"times": vec![1; 15]}},
+        "endpoints": [endpoint], "route": {"path": "/api", "requests": {"times": vec![1; 15]}},
     });
     let status = json!({
         "table_version": 1, "program_file": {"device": 1, "inode": 1}, "pid": 1, "started_at_ms": 1,

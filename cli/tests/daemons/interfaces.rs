@@ -101,7 +101,8 @@ fn write(lists: &Lists, folder: &Path) {
         std::fs::write(folder.join(name), text).unwrap();
     }
     if lists.0.contains_key("compose.txt") {
-        let file = Path::new(FOLDER).join("every-key.yaml");
-        std::fs::copy(file, folder.join("every-key.yaml")).unwrap();
+        for file in ["every-key.yaml", "included.yaml"] {
+            std::fs::copy(Path::new(FOLDER).join(file), folder.join(file)).unwrap();
+        }
     }
 }

@@ -89,7 +89,7 @@ fn read_help(path: &str, help: &str, lists: &mut Lists) -> Vec<String> {
             lists.add("commands.txt", &section(path), flag(head, &text));
         } else if let Some(name) = head.split(' ').next().filter(|name| *name != "help") {
             let path = format!("{path} {name}").trim_start().to_owned();
-            let text = format!("{head} {text}");
+            let text = format!("{head}{text}");
             let aliases = bracket(&text, "alias: ").chain(bracket(&text, "aliases: "));
             let aliases = aliases.map(|alias| format!("alias {alias}"));
             lists.add("commands.txt", &section(&path), aliases);
@@ -122,7 +122,7 @@ fn items(help: &str) -> Vec<(&str, &str, String)> {
 /// The entries for a flag such as `-f, --filter <KEY=VALUE>`, or for an argument.
 fn flag(head: &str, text: &str) -> Vec<String> {
     // A short help has the description in the first line.
-    let text = format!("{head} {text}");
+    let text = format!("{head}{text}");
     let syntax = head.split("  ").next().unwrap();
     let mut words = syntax.split([' ', ',', '[']);
     let name = match words.find(|word| word.starts_with("--")) {

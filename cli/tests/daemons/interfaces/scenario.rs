@@ -22,6 +22,15 @@ services:
   tool: {image: whoami, profiles: [extra], deploy: {mode: global}}
 ";
 
+const JOBS: &str = "\
+jobs:
+  report:
+    image: /bin/echo
+    network_mode: host
+    x-schedule-timeout: 1m
+    triggers: {schedule: [{cron: 0 3 29 2 *, timezone: Europe/Berlin, concurrency: queue, missed_fires: skip}]}
+";
+
 struct Stage<'a> {
     program: &'a Path,
     cluster: Cluster,
@@ -67,7 +76,9 @@ pub(super) fn record(program: &Path, lists: &mut Lists) -> Vec<String> {
 
 impl<'a> Stage<'a> {
     fn new(program: &'a Path) -> Self {
-        let ports = ["$PLAIN", "$FULL", "$HTTPS", "$UDP", "$ALONE", "$PAGE"];
+        let ports = [
+            "$PLAIN", "$FULL", "$HTTPS", "$UDP", "$ROUTE", "$ALONE", "$PAGE",
+        ];
         let stage = Self {
             program,
             cluster: Cluster::new(1),
@@ -84,6 +95,7 @@ impl<'a> Stage<'a> {
             ),
             ("lb.toml", stage.fill(balancer)),
             ("stack.yaml", STACK.to_owned()),
+            ("jobs.yaml", JOBS.to_owned()),
             ("config.json", "not JSON".to_owned()),
         ] {
             std::fs::write(stage.folder.path().join(name), content).unwrap();
@@ -95,6 +107,7 @@ impl<'a> Stage<'a> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
         let text = text.replace("$NOW", &now.to_string());
         let text = text.replace("$ADDRESS", &self.cluster.address(0));
+        let text = text.replace("$FOLDER", self.folder.path().to_str().unwrap());
         let placeholders = self.placeholders.iter();
         placeholders.fold(text, |text, (name, value)| text.replace(name, value))
     }
@@ -106,6 +119,7 @@ impl<'a> Stage<'a> {
         let mut command = self.cluster.command_of(self.program, 0, &[]);
         command
             .current_dir(folder)
+            .env("AWS_EC2_METADATA_DISABLED", "true")
             .env("HOME", folder)
             .env("XDG_CONFIG_HOME", folder)
             .env("DOCKER_HOST", format!("unix://{}/none", folder.display()));

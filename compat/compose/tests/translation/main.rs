@@ -4,6 +4,7 @@
 
 mod answers;
 mod corpus;
+mod every_key;
 mod jobs;
 mod large_paths;
 mod limits;
