@@ -12,6 +12,7 @@ use swarmlet_core::model::{
 };
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
+use swarmlet_proto::rpc::STALE_KEY;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::backup_schedules_client::BackupSchedulesClient;
 use swarmlet_proto::v1::control_client::ControlClient;
@@ -35,9 +36,6 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a request is repeated: elections take 2 s, a restart of the daemon 10 s.
 const REPEAT_FOR: Duration = Duration::from_secs(30);
 const REPEAT_PAUSE: Duration = Duration::from_millis(250);
-
-/// Metadata key in replies of a manager that could not reach the other managers.
-const STALE_KEY: &str = "x-swarmlet-stale";
 
 /// Whether any reply was stale. Global, because a command is one process and receives replies
 /// in many places.

@@ -1,11 +1,13 @@
-//! The control service on the local socket. On a manager, calls go to the manager. On other
-//! nodes, the reply explains why there is no manager, with Docker's message.
+//! Routes the calls of the local socket by the table of RPCs. On a manager, calls about the cluster go to the manager.
+//! On other nodes, the reply explains why there is no manager, with Docker's message.
 
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::middleware::Next;
 use axum::response::Response;
+use swarmlet_proto::rpc::{Answerer, Rpc, Socket};
 use tonic::Status;
 use tower::ServiceExt;
 
@@ -24,8 +26,18 @@ pub(crate) const WORKER: &str = "This node is not a swarm manager. Worker nodes 
 /// these take, and no longer than a user waits for a reply without a leader.
 pub(crate) const SETTLE_WAIT: Duration = Duration::from_millis(1700);
 
+/// The middleware in front of the daemon's own services. It sees every call of the socket, and of Docker's API.
+pub(crate) async fn route(State(views): State<Views>, request: Request, next: Next) -> Response {
+    match Rpc::at(request.uri().path()).filter(|rpc| rpc.socket == Socket::Open) {
+        Some(rpc) if rpc.answerer == Answerer::Daemon => next.run(request).await,
+        Some(_) => control(&views, request).await,
+        // A newer command line recognizes an older daemon by this code.
+        None => Status::unimplemented("").into_http(),
+    }
+}
+
 /// Forwards a call to the manager, or refuses it.
-pub(crate) async fn control(State(views): State<Views>, request: Request) -> Response {
+async fn control(views: &Views, request: Request) -> Response {
     match manager(&views.settled(SETTLE_WAIT).await) {
         Ok(routes) => {
             let answered = routes.into_axum_router().oneshot(request).await;
@@ -60,7 +72,7 @@ mod tests {
     #[tokio::test]
     async fn a_call_waits_for_a_node_that_is_about_to_be_there() {
         let views = Views::new(Phase::Starting);
-        let call = control(State(views.clone()), Request::new(Body::empty()));
+        let call = control(&views, Request::new(Body::empty()));
         let shown = async {
             tokio::task::yield_now().await;
             views.show(Phase::Inactive);

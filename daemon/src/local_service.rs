@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::routing::any;
+use axum::middleware::from_fn_with_state;
 use swarmlet_core::model::{Availability, ClusterSpec, InvalidAvailability};
 use swarmlet_lb::status::PortError;
 use swarmlet_manager::Manager;
@@ -35,55 +35,7 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
         .add_service(backups)
         .add_service(LocalBalancerServer::new(balancer))
         .into_axum_router()
-        .route(
-            "/swarmlet.v1.Control/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.BackupSchedules/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.Notifications/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.Releases/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.VolumeData/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.Images/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.BlobData/{method}",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.OneOffs/CreateOneOff",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.Builds/Run",
-            any(gate::control).with_state(views.clone()),
-        )
-        // The other methods of these two services are only for calls between nodes.
-        .route(
-            "/swarmlet.v1.Logs/ReadLogs",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.Events/ReadEvents",
-            any(gate::control).with_state(views.clone()),
-        )
-        .route(
-            "/swarmlet.v1.Exec/Run",
-            any(gate::control).with_state(views),
-        )
+        .layer(from_fn_with_state(views, gate::route))
         .into()
 }
 

@@ -1,4 +1,4 @@
-//! Access rules: one table lists the allowed callers of every RPC. An RPC that is not in the table is refused.
+//! Checks the caller of every RPC on the cluster port against [`swarmlet_proto::rpc`]. An RPC without a row is refused.
 //!
 //! The caller's role comes from its certificate. The node must also still be in the state, because a certificate
 //! stays valid for months after its node was removed. The check runs before a request is forwarded to the leader:
@@ -16,6 +16,7 @@ use swarmlet_core::model::{ClusterId, Role, Timestamp};
 use swarmlet_core::state::State;
 use swarmlet_proto::expelled;
 use swarmlet_proto::identity::PeerIdentity;
+use swarmlet_proto::rpc::{Callers, Rpc};
 use swarmlet_proto::v1::ReadVersionRequest;
 
 use crate::clock;
@@ -23,145 +24,17 @@ use crate::current::catch_up;
 use crate::dialer::Dialer;
 use crate::raft::{Leadership, Raft, Superseded};
 
-/// The callers that an RPC accepts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Callers {
-    /// Anyone who can reach the port. The RPC itself requires a secret.
-    Anybody,
-    /// Every node of this cluster.
-    Nodes,
-    /// Managers of this cluster.
-    Managers,
-}
-
-/// Every RPC of the cluster port. `Local` is missing on purpose: it is served only on the local socket.
-const RULES: [(&str, Callers); 85] = [
-    (
-        "/swarmlet.v1.BackupSchedules/ConfigureBackups",
-        Callers::Managers,
-    ),
-    (
-        "/swarmlet.v1.BackupSchedules/InspectBackups",
-        Callers::Managers,
-    ),
-    (
-        "/swarmlet.v1.BackupSchedules/ListBackups",
-        Callers::Managers,
-    ),
-    (
-        "/swarmlet.v1.BackupSchedules/RequestBackup",
-        Callers::Managers,
-    ),
-    ("/swarmlet.v1.BlobData/Download", Callers::Managers),
-    ("/swarmlet.v1.BlobData/Fetch", Callers::Nodes),
-    ("/swarmlet.v1.BlobData/HandOver", Callers::Nodes),
-    ("/swarmlet.v1.BlobData/Upload", Callers::Managers),
-    ("/swarmlet.v1.Builds/Run", Callers::Managers),
-    ("/swarmlet.v1.Bulk/Invite", Callers::Managers),
-    ("/swarmlet.v1.Bulk/Serve", Callers::Nodes),
-    ("/swarmlet.v1.Ca/Check", Callers::Anybody),
-    ("/swarmlet.v1.Ca/Join", Callers::Anybody),
-    ("/swarmlet.v1.Ca/Renew", Callers::Nodes),
-    ("/swarmlet.v1.Cleanup/FindNeeds", Callers::Nodes),
-    ("/swarmlet.v1.Control/CreateFile", Callers::Managers),
-    ("/swarmlet.v1.Control/CreateNetwork", Callers::Managers),
-    ("/swarmlet.v1.Control/CreateService", Callers::Managers),
-    ("/swarmlet.v1.Control/Deploy", Callers::Managers),
-    ("/swarmlet.v1.Control/InspectCluster", Callers::Managers),
-    ("/swarmlet.v1.Control/JoinToken", Callers::Managers),
-    ("/swarmlet.v1.Control/Judge", Callers::Managers),
-    ("/swarmlet.v1.Control/ListCertificates", Callers::Managers),
-    ("/swarmlet.v1.Control/ListDeployments", Callers::Managers),
-    ("/swarmlet.v1.Control/ListFiles", Callers::Managers),
-    ("/swarmlet.v1.Control/ListNetworks", Callers::Managers),
-    ("/swarmlet.v1.Control/ListNodes", Callers::Managers),
-    ("/swarmlet.v1.Control/ListServices", Callers::Managers),
-    ("/swarmlet.v1.Control/ListTasks", Callers::Managers),
-    ("/swarmlet.v1.Control/ListVolumes", Callers::Managers),
-    ("/swarmlet.v1.Control/Plan", Callers::Managers),
-    ("/swarmlet.v1.Control/RebalanceService", Callers::Managers),
-    ("/swarmlet.v1.Control/UpdateFile", Callers::Managers),
-    ("/swarmlet.v1.Control/RemoveFile", Callers::Managers),
-    ("/swarmlet.v1.Control/RemoveNetwork", Callers::Managers),
-    ("/swarmlet.v1.Control/RemoveNode", Callers::Managers),
-    ("/swarmlet.v1.Control/RemoveService", Callers::Managers),
-    ("/swarmlet.v1.Control/RemoveVolume", Callers::Managers),
-    ("/swarmlet.v1.Control/RemoveVolumeCopy", Callers::Managers),
-    ("/swarmlet.v1.Control/RequireVolumes", Callers::Managers),
-    ("/swarmlet.v1.Control/UseVolume", Callers::Managers),
-    ("/swarmlet.v1.Control/RenewCertificate", Callers::Managers),
-    ("/swarmlet.v1.Control/ResolveImage", Callers::Managers),
-    ("/swarmlet.v1.Control/RollbackService", Callers::Managers),
-    ("/swarmlet.v1.Control/RollbackStack", Callers::Managers),
-    ("/swarmlet.v1.Control/SetAuthority", Callers::Managers),
-    ("/swarmlet.v1.Control/UpdateCluster", Callers::Managers),
-    ("/swarmlet.v1.Control/UpdateNode", Callers::Managers),
-    ("/swarmlet.v1.Control/UpdateService", Callers::Managers),
-    ("/swarmlet.v1.Control/WatchService", Callers::Managers),
-    ("/swarmlet.v1.Dispatcher/Session", Callers::Nodes),
-    ("/swarmlet.v1.Events/ReadEvents", Callers::Managers),
-    ("/swarmlet.v1.Exec/AskAgent", Callers::Managers),
-    ("/swarmlet.v1.Exec/Run", Callers::Managers),
-    ("/swarmlet.v1.Exec/Serve", Callers::Nodes),
-    ("/swarmlet.v1.Images/ListImages", Callers::Managers),
-    ("/swarmlet.v1.Images/OfferBlobs", Callers::Managers),
-    ("/swarmlet.v1.Images/PruneImages", Callers::Managers),
-    ("/swarmlet.v1.Images/PutImage", Callers::Managers),
-    ("/swarmlet.v1.Images/RecordCopy", Callers::Managers),
-    ("/swarmlet.v1.Images/RemoveImage", Callers::Managers),
-    ("/swarmlet.v1.Logs/AskAgents", Callers::Managers),
-    ("/swarmlet.v1.Logs/PublishLogs", Callers::Nodes),
-    ("/swarmlet.v1.Logs/ReadLogs", Callers::Managers),
-    ("/swarmlet.v1.Notices/Announce", Callers::Nodes),
-    (
-        "/swarmlet.v1.Notifications/InspectNotifier",
-        Callers::Managers,
-    ),
-    ("/swarmlet.v1.Notifications/SetNotifyUrl", Callers::Managers),
-    ("/swarmlet.v1.Notifications/TestNotifier", Callers::Managers),
-    ("/swarmlet.v1.OneOffs/CreateOneOff", Callers::Managers),
-    ("/swarmlet.v1.Releases/PromoteService", Callers::Managers),
-    ("/swarmlet.v1.Peer/AddVoter", Callers::Managers),
-    ("/swarmlet.v1.Peer/ReadVersion", Callers::Managers),
-    ("/swarmlet.v1.Peer/RemoveVoter", Callers::Managers),
-    ("/swarmlet.v1.Peer/Report", Callers::Managers),
-    ("/swarmlet.v1.VolumeData/BackUp", Callers::Managers),
-    (
-        "/swarmlet.v1.VolumeData/ProposeOperation",
-        Callers::Managers,
-    ),
-    ("/swarmlet.v1.VolumeData/Relocate", Callers::Managers),
-    ("/swarmlet.v1.VolumeData/Restore", Callers::Managers),
-    ("/swarmlet.v1.Raft/Append", Callers::Managers),
-    ("/swarmlet.v1.Raft/Compare", Callers::Managers),
-    ("/swarmlet.v1.Raft/PreVote", Callers::Managers),
-    ("/swarmlet.v1.Raft/Snapshot", Callers::Managers),
-    ("/swarmlet.v1.Raft/TakeOver", Callers::Managers),
-    ("/swarmlet.v1.Restores/ProposeRestore", Callers::Managers),
-    ("/swarmlet.v1.Raft/Vote", Callers::Managers),
-];
-
-/// Path prefix of the Raft RPCs. A replica that lags behind must accept them from managers that it does not know yet.
-const RAFT: &str = "/swarmlet.v1.Raft/";
-
-/// The RPC that renews a certificate. It also accepts a certificate that has expired.
-const RENEW: &str = "/swarmlet.v1.Ca/Renew";
-
 /// Time limit for finding out whether a node was removed.
 const CERTAIN_WITHIN: Duration = Duration::from_secs(2);
 
-/// Returns who may call a path; `None` if no one may.
-pub(crate) fn callers(path: &str) -> Option<Callers> {
-    RULES
-        .iter()
-        .find(|(rule, _)| *rule == path)
-        .map(|(_, callers)| *callers)
+fn callers(path: &str) -> Callers {
+    Rpc::at(path).map_or(Callers::Nobody, |rpc| rpc.callers)
 }
 
 /// Why a call is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// The table has no rule for the path.
+    /// The table has no row for the path, or the row admits no caller.
     #[error("{0} is not available on this port")]
     NoRule(String),
     /// The caller showed no certificate.
@@ -261,7 +134,7 @@ pub(crate) fn check(
         // The expiry check comes last, so that a removed node learns that it was removed.
         Some(peer)
             if peer.not_after < view.now
-                && callers(path) != Some(Callers::Anybody)
+                && callers(path) != Callers::Anybody
                 && !is_open_to_expired(path, peer, view.state) =>
         {
             Err(Refusal::Expired(peer.node.to_string()))
@@ -278,11 +151,17 @@ fn is_open_to_expired(path: &str, peer: &PeerIdentity, state: &State) -> bool {
         let node = state.node(&peer.node);
         node.is_some_and(|node| node.manager.is_some())
     };
-    path == RENEW || (path.starts_with(RAFT) && is_manager())
+    let callers = callers(path);
+    callers == Callers::NodesEvenExpired || (callers == Callers::Replicas && is_manager())
 }
 
 fn check_caller(path: &str, peer: Option<&PeerIdentity>, view: View<'_>) -> Result<(), Refusal> {
-    let callers = callers(path).ok_or_else(|| Refusal::NoRule(path.to_owned()))?;
+    let callers = callers(path);
+    let needs_manager = match callers {
+        Callers::Nobody => return Err(Refusal::NoRule(path.to_owned())),
+        Callers::Managers | Callers::Replicas => true,
+        Callers::Nodes | Callers::NodesEvenExpired | Callers::Anybody => false,
+    };
     if let Some(superseded) = view.superseded {
         return Err(Refusal::Superseded(superseded));
     }
@@ -304,20 +183,18 @@ fn check_caller(path: &str, peer: Option<&PeerIdentity>, view: View<'_>) -> Resu
         });
     }
     let not_manager = || Refusal::NotManager(peer.node.to_string());
-    if callers == Callers::Managers && peer.role != Role::Manager {
+    if needs_manager && peer.role != Role::Manager {
         return Err(not_manager());
     }
     match view.state.node(&peer.node) {
         // A manager that is being demoted keeps its vote until it is removed from the voters. Without this vote, the
         // remaining managers might lack the majority for the removal.
-        Some(node) if path.starts_with(RAFT) && node.manager.is_some() => Ok(()),
+        Some(node) if callers == Callers::Replicas && node.manager.is_some() => Ok(()),
         // A replica that was offline does not know the managers that joined or were promoted meanwhile, and would never
         // learn of them if it refused their messages. So while it follows no leader that its state knows, a valid
         // certificate is enough for Raft calls. Once it follows a known leader, former managers are refused here, too.
-        _ if path.starts_with(RAFT) && !view.follows_known_leader => Ok(()),
-        Some(node) if callers == Callers::Managers && node.spec.role != Role::Manager => {
-            Err(not_manager())
-        }
+        _ if callers == Callers::Replicas && !view.follows_known_leader => Ok(()),
+        Some(node) if needs_manager && node.spec.role != Role::Manager => Err(not_manager()),
         Some(_) => Ok(()),
         None if view.follows_known_leader => Err(Refusal::RemovedNode {
             node: peer.node.to_string(),
@@ -342,7 +219,7 @@ impl Gate {
     /// may lag behind. So the removal is confirmed before the node is told.
     async fn admit(&self, path: &str, peer: Option<&PeerIdentity>) -> Result<(), Refusal> {
         match self.check(path, peer) {
-            Err(Refusal::RemovedNode { node, .. }) if !path.starts_with(RAFT) => {
+            Err(Refusal::RemovedNode { node, .. }) if callers(path) != Callers::Replicas => {
                 let asked = catch_up(&self.raft, &self.dialer, ReadVersionRequest::default());
                 match timeout(CERTAIN_WITHIN, asked).await {
                     Ok(Ok(_)) => self.check(path, peer),

@@ -27,6 +27,7 @@ use futures_util::{Stream, stream};
 use swarmlet_core::events::Begin;
 use swarmlet_core::model::{Timestamp, Version};
 use swarmlet_core::state::State;
+use swarmlet_proto::rpc::STALE_KEY;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::events_server::Events;
 use swarmlet_proto::v1::read_events_request::Begin as Asked;
@@ -37,7 +38,6 @@ use tonic::{Request, Response, Status};
 
 use crate::current::is_current;
 use crate::dialer::Dialer;
-use crate::forward::STALE;
 use crate::raft::Raft;
 
 #[derive(Clone)]
@@ -75,7 +75,7 @@ impl Events for EventsService {
         let mut response: Response<Self::ReadEventsStream> = Response::new(Box::pin(stream));
         if !is_current {
             let metadata = response.metadata_mut();
-            metadata.insert(STALE, MetadataValue::from_static("1"));
+            metadata.insert(STALE_KEY, MetadataValue::from_static("1"));
         }
         Ok(response)
     }

@@ -1,5 +1,5 @@
 //! Forwards calls that only the leader can answer to the leader. The raw HTTP request is forwarded and no message is
-//! decoded, so a new RPC needs no change here.
+//! decoded, so a new RPC needs only its row in [`swarmlet_proto::rpc`].
 //!
 //! The original caller's role was checked before. A header marks forwarded requests, so that they do not circulate
 //! while two managers take each other for the leader. Other headers name the original caller. They are trusted only
@@ -25,6 +25,7 @@ use tower::ServiceExt;
 use swarmlet_core::model::{NodeId, Role};
 use swarmlet_core::state::State;
 use swarmlet_proto::identity::PeerIdentity;
+use swarmlet_proto::rpc::{Answerer, Effect, Rpc, STALE_KEY};
 use swarmlet_proto::transport::Caller;
 
 use crate::access::Refusal;
@@ -51,25 +52,9 @@ const LEADER_WAIT: Duration = Duration::from_millis(1700);
 /// How long a request waits if an earlier request found no leader, and none has appeared since.
 const LEADERLESS_WAIT: Duration = Duration::from_millis(100);
 
-/// Read-only calls. Without a leader, this manager answers them from its own replica, and marks the answer as
-/// possibly stale.
-const READS: [&str; 8] = [
-    "/swarmlet.v1.BackupSchedules/InspectBackups",
-    "/swarmlet.v1.Control/InspectCluster",
-    "/swarmlet.v1.Control/ListCertificates",
-    "/swarmlet.v1.Control/ListDeployments",
-    "/swarmlet.v1.Control/ListNetworks",
-    "/swarmlet.v1.Control/ListNodes",
-    "/swarmlet.v1.Control/ListServices",
-    "/swarmlet.v1.Control/ListTasks",
-];
-
-/// Marks answers that may be stale.
-pub(crate) const STALE: &str = "x-swarmlet-stale";
-
 /// A request extension: the request may be answered from this manager's replica.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MayBeStale;
+struct MayBeStale;
 
 /// How long the leader may take to start its answer. The leader's own proposals time out after 2 s.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
@@ -79,21 +64,6 @@ const VOTER_WAIT: Duration = Duration::from_secs(120);
 
 /// Pause before asking again after a manager answered that it is no longer the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-
-/// Services that only the leader answers.
-const LEADER_ONLY: [&str; 11] = [
-    "/swarmlet.v1.BackupSchedules/",
-    "/swarmlet.v1.Ca/",
-    "/swarmlet.v1.Cleanup/",
-    "/swarmlet.v1.Control/",
-    "/swarmlet.v1.Images/",
-    "/swarmlet.v1.Notices/",
-    "/swarmlet.v1.Notifications/",
-    "/swarmlet.v1.OneOffs/",
-    "/swarmlet.v1.Peer/AddVoter",
-    "/swarmlet.v1.Peer/RemoveVoter",
-    "/swarmlet.v1.Releases/",
-];
 
 /// State of the forwarding middleware.
 #[derive(Clone)]
@@ -140,16 +110,30 @@ pub(crate) fn caller<T>(request: &tonic::Request<T>) -> Option<PeerIdentity> {
     })
 }
 
+/// Returns the state for an RPC of [`Answerer::LeaderIfAny`]: the latest one, or this replica's state if the managers
+/// have no leader. The answer then says that it may be stale.
+pub(crate) async fn readable<T>(
+    raft: &Raft,
+    request: &tonic::Request<T>,
+) -> Result<Arc<State>, Status> {
+    if request.extensions().get::<MayBeStale>().is_some() {
+        return Ok(raft.state());
+    }
+    let state = raft.linearizable().await;
+    state.map_err(|error| crate::status::of_read(&error))
+}
+
 /// The middleware between the access check and the services.
 pub(crate) async fn forward(
     Injected(forwarder): Injected<Forwarder>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let path = request.uri().path();
-    if !LEADER_ONLY.iter().any(|prefix| path.starts_with(prefix)) {
+    let is_for_leader =
+        |rpc: &&Rpc| matches!(rpc.answerer, Answerer::Leader | Answerer::LeaderIfAny);
+    let Some(rpc) = Rpc::at(request.uri().path()).filter(is_for_leader) else {
         return next.run(request).await;
-    }
+    };
     let peer = request.extensions().get::<PeerIdentity>();
     if let Some(peer) = peer.filter(|peer| peer.role == Role::Manager)
         && request.headers().contains_key(FORWARDED)
@@ -167,7 +151,7 @@ pub(crate) async fn forward(
     // All of these calls are unary. So the whole body can be kept and sent again if a manager answers that it is no
     // longer the leader.
     match request::read(&parts, body).await {
-        Ok(body) => forwarder.answer(parts, body, next).await,
+        Ok(body) => forwarder.answer(rpc, parts, body, next).await,
         Err(refused) => refused.into_http(),
     }
 }
@@ -189,12 +173,12 @@ impl Forwarder {
         *self.raft.watch_leadership().borrow()
     }
 
-    /// Gets the answer from the leader. Without a leader, read-only calls are answered from this replica.
-    async fn answer(&self, parts: Parts, body: Bytes, next: Next) -> Response {
-        if let Some(response) = self.ask_leader(&parts, &body, &next).await {
+    /// Gets the answer from the leader. Without a leader, this replica answers if the row allows it.
+    async fn answer(&self, rpc: &Rpc, parts: Parts, body: Bytes, next: Next) -> Response {
+        if let Some(response) = self.ask_leader(rpc, &parts, &body, &next).await {
             return response;
         }
-        if !READS.contains(&parts.uri.path()) {
+        if rpc.answerer != Answerer::LeaderIfAny {
             return Status::unavailable(NO_LEADER).into_http();
         }
         let mut request = Request::from_parts(parts, Body::from(body));
@@ -202,12 +186,18 @@ impl Forwarder {
         let mut response = next.run(request).await;
         response
             .headers_mut()
-            .insert(STALE, HeaderValue::from_static("1"));
+            .insert(STALE_KEY, HeaderValue::from_static("1"));
         response
     }
 
     /// Asks the current leader until one answers; `None` if there is no leader.
-    async fn ask_leader(&self, parts: &Parts, body: &Bytes, next: &Next) -> Option<Response> {
+    async fn ask_leader(
+        &self,
+        rpc: &Rpc,
+        parts: &Parts,
+        body: &Bytes,
+        next: &Next,
+    ) -> Option<Response> {
         let wait = if self.leaderless.load(Ordering::Relaxed) {
             LEADERLESS_WAIT
         } else {
@@ -225,7 +215,7 @@ impl Forwarder {
                 Some(leader) => {
                     mark(&mut request);
                     let lost = self.lost(deadline);
-                    match self.send(leader.address, request, lost).await {
+                    match self.send(rpc, leader.address, request, lost).await {
                         Ok(response) => response,
                         Err(Unsent::Lost) => {
                             self.leaderless.store(true, Ordering::Relaxed);
@@ -270,11 +260,12 @@ impl Forwarder {
 
     async fn send(
         &self,
+        rpc: &Rpc,
         address: std::net::SocketAddr,
         request: Request,
         lost: impl Future<Output = ()>,
     ) -> Result<Response, Unsent> {
-        let changes_voters = request.uri().path().starts_with("/swarmlet.v1.Peer/");
+        let changes_voters = rpc.name.starts_with("Peer/");
         let wait = if changes_voters {
             VOTER_WAIT
         } else {
@@ -292,7 +283,7 @@ impl Forwarder {
             Ok(Err(error)) => {
                 let status = Status::from_error(Box::new(error));
                 tracing::debug!(%address, %status, "cannot reach the leader");
-                if never_connected(&status) {
+                if rpc.effect != Effect::Changes || never_connected(&status) {
                     return Err(Unsent::Retry);
                 }
                 Err(Unsent::Failed(Status::unavailable(
@@ -308,7 +299,7 @@ impl Forwarder {
 
 /// Why the leader gave no answer.
 enum Unsent {
-    /// No connection was established, so the request had no effect.
+    /// The request had no effect: no connection was established, or the RPC changes nothing.
     Retry,
     /// The request may or may not have had an effect.
     Failed(Status),

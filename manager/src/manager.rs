@@ -144,6 +144,8 @@ pub(crate) struct Inner {
     leaderless: Arc<AtomicBool>,
     features: &'static [Feature],
     resolve_image: Arc<OnceLock<ResolveImage>>,
+    /// Built once, because the daemon asks for them with each call.
+    services: OnceLock<Routes>,
     stop: CancellationToken,
     tasks: Mutex<JoinSet<()>>,
 }
@@ -231,6 +233,7 @@ impl Manager {
             leaderless: Arc::default(),
             features,
             resolve_image: Arc::default(),
+            services: OnceLock::new(),
             stop,
             tasks: Mutex::default(),
             identities,
@@ -283,6 +286,20 @@ impl Manager {
             raft: inner.raft.clone(),
             dialer: inner.dialer.clone(),
         };
+        // The layer that is added last runs first.
+        let router = self.local_routes().into_axum_router();
+        router.layer(from_fn_with_state(gate, access::guard)).into()
+    }
+
+    /// The same services without a check of the caller, for this process. The daemon passes on only those calls of the
+    /// local socket that [`swarmlet_proto::rpc`] allows there.
+    #[must_use]
+    pub fn local_routes(&self) -> Routes {
+        self.inner.services.get_or_init(|| self.services()).clone()
+    }
+
+    fn services(&self) -> Routes {
+        let inner = &self.inner;
         let dispatcher = DispatcherService {
             raft: inner.raft.clone(),
             dialer: inner.dialer.clone(),
@@ -306,6 +323,12 @@ impl Manager {
             .add_service(self.logs_server())
             .add_service(self.one_offs_server())
             .add_service(ExecServer::new(inner.exec.clone()))
+            .add_service(BuildsServer::new(BuildService {
+                raft: inner.raft.clone(),
+                bulk: inner.bulk.clone(),
+                identities: inner.identities.clone(),
+                stop: inner.stop.clone(),
+            }))
             .add_service(BulkServer::new(inner.bulk.clone()))
             .add_service(VolumeDataServer::new(inner.volumes.clone()))
             .add_service(ImagesServer::new(inner.images()))
@@ -316,44 +339,15 @@ impl Manager {
                     .max_decoding_message_size(CA_LIMIT_BYTES),
             )
             .add_service(self.control_server());
-        // The layer that is added last runs first.
         routes
             .into_axum_router()
             .layer(from_fn_with_state(self.forwarder(), forward::forward))
-            .layer(from_fn_with_state(gate, access::guard))
             .into()
     }
 
     /// Sets how this manager asks registries about images while it leads. Only the first call has an effect.
     pub fn resolve_images_with(&self, resolve: ResolveImage) {
         self.inner.resolve_image.get_or_init(|| resolve);
-    }
-
-    /// The services of the local socket, where file permissions control access.
-    #[must_use]
-    pub fn local_routes(&self) -> Routes {
-        Routes::new(self.control_server())
-            .add_service(BackupSchedulesServer::new(ScheduleService(
-                self.inner.raft.clone(),
-            )))
-            .add_service(ReleasesServer::new(self.control()))
-            .add_service(self.notifications_server())
-            .add_service(self.logs_server())
-            .add_service(self.one_offs_server())
-            .add_service(ExecServer::new(self.inner.exec.clone()))
-            .add_service(BuildsServer::new(BuildService {
-                raft: self.inner.raft.clone(),
-                bulk: self.inner.bulk.clone(),
-                identities: self.inner.identities.clone(),
-                stop: self.inner.stop.clone(),
-            }))
-            .add_service(VolumeDataServer::new(self.inner.volumes.clone()))
-            .add_service(ImagesServer::new(self.inner.images()))
-            .add_service(BlobDataServer::new(self.inner.images()))
-            .add_service(self.events_server())
-            .into_axum_router()
-            .layer(from_fn_with_state(self.forwarder(), forward::forward))
-            .into()
     }
 
     /// The identity that this manager uses. Store a renewed certificate there.
@@ -422,7 +416,6 @@ impl Manager {
         }
     }
 
-    /// The control API, the same on the cluster port and on the local socket.
     fn control_server(&self) -> ControlServer<ControlService> {
         ControlServer::new(self.control()).max_decoding_message_size(REQUEST_LIMIT_BYTES)
     }
@@ -436,7 +429,6 @@ impl Manager {
         }
     }
 
-    /// The notifications, the same on the cluster port and on the local socket.
     fn notifications_server(&self) -> NotificationsServer<NotificationsService> {
         NotificationsServer::new(NotificationsService {
             raft: self.inner.raft.clone(),
@@ -444,7 +436,6 @@ impl Manager {
         })
     }
 
-    /// The jobs of `swarmlet run`, the same on the cluster port and on the local socket.
     fn one_offs_server(&self) -> OneOffsServer<OneOffsService> {
         OneOffsServer::new(OneOffsService {
             raft: self.inner.raft.clone(),
@@ -452,12 +443,10 @@ impl Manager {
         })
     }
 
-    /// The log service, the same on the cluster port and on the local socket.
     fn logs_server(&self) -> LogsServer<LogsService> {
         LogsServer::new(self.inner.logs.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// The events, the same on the cluster port and on the local socket.
     fn events_server(&self) -> EventsServer<EventsService> {
         EventsServer::new(EventsService {
             raft: self.inner.raft.clone(),

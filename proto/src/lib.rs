@@ -3,6 +3,7 @@
 //! - [`v1`] is generated from the .proto files.
 //! - [`convert`] converts its messages to the model of `swarmlet-core` and back, and refuses what the model cannot
 //!   represent.
+//! - [`rpc`] has one row for each RPC: its callers, its effect, and whether it needs the leader.
 //! - [`token`] and [`identity`] define who may communicate.
 //! - [`tls`] creates TLS configurations from an identity.
 //! - [`transport`] creates channels and servers from these configurations.
@@ -26,6 +27,7 @@ pub mod expelled;
 pub mod format;
 pub mod identity;
 mod redacted;
+pub mod rpc;
 pub mod server_certificate;
 pub mod tls;
 pub mod token;

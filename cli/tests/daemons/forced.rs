@@ -1,6 +1,8 @@
 //! `init --force-new-cluster`, and nodes that their swarm has gone on without, on a loopback
 //! cluster.
 
+mod no_leader;
+
 use std::collections::BTreeMap;
 
 use crate::cluster::{Cluster, free_port, wait_until};

@@ -8,11 +8,14 @@ use swarmlet_core::model::{
 use swarmlet_core::state::State;
 use swarmlet_proto::expelled;
 use swarmlet_proto::identity::PeerIdentity;
+use swarmlet_proto::rpc::{Answerer, Callers, Effect, RPCS, Rpc, Socket};
 use tonic::Status;
 
 use crate::raft::Superseded;
 
-use super::{Callers, RAFT, RULES, Refusal, View, callers, check};
+use super::{Refusal, View, callers, check};
+
+const RAFT: &str = "/swarmlet.v1.Raft/";
 
 const WORKER: u128 = 1;
 const MANAGER: u128 = 2;
@@ -47,6 +50,12 @@ fn every_rpc() -> Vec<String> {
     }
     rpcs.sort();
     rpcs
+}
+
+/// The paths of the cluster port, each with its callers.
+fn served() -> impl Iterator<Item = (String, Callers)> {
+    let rows = RPCS.iter().filter(|rpc| rpc.callers != Callers::Nobody);
+    rows.map(|rpc| (rpc.path(), rpc.callers))
 }
 
 /// A node on this machine that is ready.
@@ -148,18 +157,22 @@ fn decide_of(
 }
 
 #[test]
-fn every_rpc_has_a_rule_and_every_rule_an_rpc() {
-    let served: Vec<String> = every_rpc()
-        .into_iter()
-        .filter(|path| !path.starts_with("/swarmlet.v1.Local"))
+fn every_rpc_has_one_row_and_every_row_an_rpc() {
+    let mut rows: Vec<String> = RPCS.iter().map(Rpc::path).collect();
+    rows.sort();
+    assert_eq!(every_rpc(), rows);
+}
+
+#[test]
+fn only_verdicts_are_reads_of_users_that_need_the_leader() {
+    let reads = RPCS
+        .iter()
+        .filter(|rpc| rpc.socket == Socket::Open && rpc.effect == Effect::Reads);
+    let names: Vec<&str> = reads
+        .filter(|rpc| matches!(rpc.answerer, Answerer::Leader | Answerer::LeaderDirectly))
+        .map(|rpc| rpc.name)
         .collect();
-    let mut rules: Vec<String> = RULES.iter().map(|(path, _)| (*path).to_owned()).collect();
-    rules.sort();
-    assert_eq!(served, rules);
-    assert!(
-        served.len() >= 20,
-        "the .proto files were not read: {served:?}"
-    );
+    assert_eq!(names, ["Control/Judge", "Control/WatchService"]);
 }
 
 #[test]
@@ -170,7 +183,7 @@ fn the_local_service_is_nobodys_over_the_network() {
         .collect();
     assert_eq!(local.len(), 5, "{local:?}");
     for path in local {
-        assert_eq!(callers(&path), None);
+        assert_eq!(callers(&path), Callers::Nobody);
         assert_eq!(
             decide(&path, Some(&peer(MANAGER, Role::Manager)), true),
             Err(Refusal::NoRule(path))
@@ -217,6 +230,7 @@ fn every_rpc_by_every_identity() {
             | "/swarmlet.v1.Logs/PublishLogs" => {
                 [false, false, true, true, true, false, false, true, false]
             }
+            "/swarmlet.v1.Builds/Run" => [false; 9],
             path if path.starts_with("/swarmlet.v1.Local") => [false; 9],
             path if path.starts_with(RAFT) => {
                 [false, false, false, true, false, false, false, true, false]
@@ -238,12 +252,13 @@ fn a_path_without_a_rule_is_refused_to_everybody() {
 #[test]
 fn a_replica_that_lags_listens_to_unknown_managers_in_raft_alone() {
     let newcomer = peer(REMOVED, Role::Manager);
-    for (path, rule) in RULES {
+    for (path, rule) in served() {
+        let path = path.as_str();
         let allowed = decide(path, Some(&newcomer), false).is_ok();
         let expected = path.starts_with("/swarmlet.v1.Raft/") || rule == Callers::Anybody;
         assert_eq!(allowed, expected, "{path}");
         // Its state may also know a manager as the worker that it was before its promotion.
-        if rule == Callers::Managers {
+        if matches!(rule, Callers::Managers | Callers::Replicas) {
             assert_eq!(
                 decide(path, Some(&peer(WORKER, Role::Manager)), false).is_ok(),
                 expected,
@@ -251,7 +266,7 @@ fn a_replica_that_lags_listens_to_unknown_managers_in_raft_alone() {
             );
         }
         // Workers are refused, known or not.
-        if rule == Callers::Managers {
+        if matches!(rule, Callers::Managers | Callers::Replicas) {
             assert!(decide(path, Some(&peer(REMOVED, Role::Worker)), false).is_err());
             assert!(decide(path, Some(&peer(WORKER, Role::Worker)), false).is_err());
         }
@@ -322,7 +337,8 @@ fn a_manager_that_was_left_behind_serves_nobody() {
         incarnation: INCARNATION,
         by: ([10, 0, 0, 1], 2377).into(),
     };
-    for (path, _) in RULES {
+    for (path, _) in served() {
+        let path = path.as_str();
         let manager = peer(MANAGER, Role::Manager);
         let refused = decide_of(path, Some(&manager), true, Some(superseded));
         let status = Status::from(refused.unwrap_err());
@@ -347,7 +363,7 @@ fn every_rpc_with_a_certificate_that_has_ended() {
     for path in every_rpc() {
         for follows in [true, false] {
             let allowed = |id, role| decide(&path, Some(&expired(id, role)), follows).is_ok();
-            let open = callers(&path) == Some(Callers::Anybody);
+            let open = callers(&path) == Callers::Anybody;
             let renews = path == "/swarmlet.v1.Ca/Renew";
             let raft = path.starts_with("/swarmlet.v1.Raft/");
             assert_eq!(allowed(WORKER, Role::Worker), open || renews, "{path}");

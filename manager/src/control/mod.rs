@@ -45,7 +45,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::control_server::Control;
 
 use crate::ca::secret;
-use crate::forward::MayBeStale;
+use crate::forward::readable;
 use crate::leader::volatile::VolatileState;
 use crate::propose::{Effect, Refused};
 use crate::raft::Raft;
@@ -69,18 +69,6 @@ impl ControlService {
     async fn current(&self) -> Result<Arc<State>, Status> {
         let state = self.raft.linearizable().await;
         state.map_err(|error| status::of_proposal(&error))
-    }
-
-    /// Returns the state for a read: the latest one, or this replica's state if the managers have no leader. The
-    /// answer then says that it may be stale.
-    async fn readable<T>(&self, request: &Request<T>) -> Result<Arc<State>, Status> {
-        match request.extensions().get::<MayBeStale>() {
-            Some(MayBeStale) => Ok(self.raft.state()),
-            None => {
-                let state = self.raft.linearizable().await;
-                state.map_err(|error| status::of_read(&error))
-            }
-        }
     }
 
     async fn propose(&self, command: Command) -> Result<Version, Status> {
@@ -128,7 +116,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::InspectClusterRequest>,
     ) -> Answer<v1::InspectClusterResponse> {
-        cluster::shown(&*self.readable(&request).await?).map(Response::new)
+        cluster::shown(&*readable(&self.raft, &request).await?).map(Response::new)
     }
 
     async fn update_cluster(
@@ -145,7 +133,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListNodesRequest>,
     ) -> Answer<v1::ListNodesResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         let nodes: Vec<_> = match &request.get_ref().name {
             None => state.nodes().collect(),
             Some(name) => vec![resolve::node(&state, name)?],
@@ -285,7 +273,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListServicesRequest>,
     ) -> Answer<v1::ListServicesResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         Ok(Response::new(v1::ListServicesResponse {
             version: state.version().0,
             // A service that is being removed is not listed. Its remaining tasks are still listed on their nodes.
@@ -318,13 +306,13 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListDeploymentsRequest>,
     ) -> Answer<v1::ListDeploymentsResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         let deployments = verdicts::list(&state, request.get_ref().stack.as_deref());
         Ok(Response::new(v1::ListDeploymentsResponse { deployments }))
     }
 
     async fn judge(&self, request: Request<v1::JudgeRequest>) -> Answer<v1::JudgeResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         verdicts::judge(&state, request.into_inner(), self.raft.now()).map(Response::new)
     }
 
@@ -360,7 +348,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListNetworksRequest>,
     ) -> Answer<v1::ListNetworksResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         Ok(Response::new(v1::ListNetworksResponse {
             version: state.version().0,
             networks: match &request.get_ref().name {
@@ -404,7 +392,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListFilesRequest>,
     ) -> Answer<v1::ListFilesResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         let kind = files::kind(request.get_ref().kind())?;
         Ok(Response::new(v1::ListFilesResponse {
             version: state.version().0,
@@ -416,7 +404,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListVolumesRequest>,
     ) -> Answer<v1::ListVolumesResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         Ok(Response::new(v1::ListVolumesResponse {
             version: state.version().0,
             volumes: match &request.get_ref().name {
@@ -478,7 +466,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListCertificatesRequest>,
     ) -> Answer<v1::ListCertificatesResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         Ok(Response::new(certificates::list(&state, self.raft.now())))
     }
 
@@ -504,7 +492,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListTasksRequest>,
     ) -> Answer<v1::ListTasksResponse> {
-        let state = self.readable(&request).await?;
+        let state = readable(&self.raft, &request).await?;
         let request = request.get_ref();
         let service = match request.service_id.as_str() {
             "" => None,
@@ -558,8 +546,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::JoinTokenRequest>,
     ) -> Answer<v1::JoinTokenResponse> {
-        let request = request.get_ref();
-        let role = match request.role.as_str() {
+        let role = match request.get_ref().role.as_str() {
             "worker" => Role::Worker,
             "manager" => Role::Manager,
             other => {
@@ -568,8 +555,12 @@ impl Control for ControlService {
                 )));
             }
         };
-        let mut state = self.current().await?;
-        if request.rotate {
+        let rotate = request.get_ref().rotate;
+        let mut state = match rotate {
+            true => self.current().await?,
+            false => readable(&self.raft, &request).await?,
+        };
+        if rotate {
             let root = &state.cluster().ok_or_else(status::not_leader)?.root_ca;
             let secret = secret::rotate(root, role).map_err(status::of_randomness)?;
             let version = self

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::transfer::{MAX_FAILURES, no_room};
 use super::{ImageStore, Result, command, digest};
+use crate::forward::readable;
 use crate::{propose, status};
 
 /// How long a push waits for the listing of a node. A node that takes longer counts as absent.
@@ -77,9 +78,9 @@ impl Images for ImageStore {
 
     async fn list_images(
         &self,
-        _: Request<v1::ListImagesRequest>,
+        request: Request<v1::ListImagesRequest>,
     ) -> Result<Response<v1::ImageList>> {
-        let state = self.current().await?;
+        let state = readable(&self.raft, &request).await?;
         Ok(Response::new(list(&state)))
     }
 

@@ -11,6 +11,7 @@ use swarmlet_proto::v1::notifications_server::Notifications;
 use tonic::{Request, Response, Status};
 
 use super::{MAX_CONFLICTS, edit, name, webhook};
+use crate::forward::readable;
 use crate::propose::{self, Refused};
 use crate::raft::Raft;
 use crate::status;
@@ -89,9 +90,9 @@ impl Notifications for NotificationsService {
 
     async fn inspect_notifier(
         &self,
-        _: Request<v1::NotifierRequest>,
+        request: Request<v1::NotifierRequest>,
     ) -> Result<Response<v1::NotifierStatus>, Status> {
-        let state = self.state().await?;
+        let state = readable(&self.raft, &request).await?;
         Ok(shown(&state))
     }
 }

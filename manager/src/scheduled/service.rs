@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::record::change;
+use crate::forward::readable;
 use crate::raft::Raft;
 use crate::status;
 
@@ -66,8 +67,9 @@ impl BackupSchedules for ScheduleService {
 
     async fn inspect_backups(
         &self,
-        _: Request<v1::InspectBackupsRequest>,
+        request: Request<v1::InspectBackupsRequest>,
     ) -> Result<Response<v1::BackupScheduleResponse>, Status> {
+        readable(&self.0, &request).await?;
         Ok(self.shown())
     }
 
@@ -95,7 +97,7 @@ impl BackupSchedules for ScheduleService {
         &self,
         request: Request<v1::ListBackupsRequest>,
     ) -> Result<Response<v1::ListBackupsResponse>, Status> {
-        let state = self.state().await?;
+        let state = readable(&self.0, &request).await?;
         let place = match (request.get_ref().location.as_str(), state.backup_schedule()) {
             ("", Some(schedule)) => schedule.destination.clone(),
             ("", None) => {

@@ -5,6 +5,8 @@ use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use swarmlet_core::model::go_architecture;
+use swarmlet_proto::rpc::STALE_KEY;
+use swarmlet_proto::v1;
 
 use super::swarm;
 use crate::api::Api;
@@ -71,13 +73,26 @@ async fn add_cluster(api: &Api, info: &mut Value) -> Result<()> {
     swarm["Nodes"] = json!(nodes.len());
     swarm["Managers"] = json!(managers.clone().count());
     swarm["RemoteManagers"] = managers.collect();
-    swarm["Cluster"] = swarm::shown(&api.cluster().await?);
+    let cluster = api
+        .control()?
+        .inspect_cluster(v1::InspectClusterRequest {})
+        .await?;
+    swarm["Cluster"] = swarm::shown(cluster.get_ref());
+    let mut warnings = Vec::new();
     if swarm["Managers"] == 2 {
-        let warning = json!(
+        warnings.push(json!(
             "WARNING: the swarm has two managers. If either fails, it accepts no changes. Add a third one."
-        );
-        swarm["Warnings"] = json!([warning]);
-        info["Warnings"] = info["Warnings"].items().cloned().chain([warning]).collect();
+        ));
+    }
+    // Docker's lists have no field for a warning.
+    if cluster.metadata().contains_key(STALE_KEY) {
+        warnings.push(json!(
+            "WARNING: the swarm does not have a leader; lists show the last state known to this manager and may be stale"
+        ));
+    }
+    if !warnings.is_empty() {
+        swarm["Warnings"] = json!(warnings);
+        info["Warnings"] = info["Warnings"].items().cloned().chain(warnings).collect();
     }
     Ok(())
 }
