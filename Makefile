@@ -3,6 +3,9 @@
 
 CARGO ?= cargo
 TRIPLE := $(shell rustc -vV | sed -n 's/^host: //p')
+ifeq ($(TRIPLE),)
+$(error rustc is not in PATH: $(if $(SUDO_USER),run make without sudo; it calls sudo where it needs root,install Rust, for example with rustup))
+endif
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 DEBUG = $(TARGET_DIR)/$(TRIPLE)/debug
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
@@ -19,9 +22,9 @@ stages = +@times=; for stage in $(1); do \
 	done; echo "== $@ passed: $$times"
 
 .PHONY: help build deb release top-picture demo check check-format check-scripts check-clippy advisories fuzz mutants \
-	test test-long test-fast test-loopback test-smoke test-hosts test-prepare test-prerequisites test-build test-runner \
-	test-units test-scenarios test-raft test-daemons test-crates test-promises test-other-hosts test-kernel test-docker \
-	test-programs test-s3 cargo-deny \
+	test test-long test-fast test-loopback test-tour test-hosts test-prepare test-prerequisites test-build test-runner \
+	test-units test-scenarios test-raft test-daemons test-crates test-prepare-long test-slow test-simulation \
+	test-other-hosts test-kernel test-docker test-programs test-s3 \
 	faults-doc generate kernel-program record-interfaces static deny \
 	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-binaries
 
@@ -95,16 +98,12 @@ record-interfaces: ## Lists what the released PROGRAM=PATH offers, in cli/tests/
 	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-3"; exit 1; }
 	RELEASED_PROGRAM='$(abspath $(PROGRAM))' RELEASE='$(RELEASE)' $(TEST) --test daemons interfaces::record -- --nocapture
 
-# The version is one that the oldest supported compiler can build.
-cargo-deny:
-	@$(CARGO) deny --version >/dev/null 2>&1 || $(CARGO) install cargo-deny --version 0.19.0 --locked
-
-deny: cargo-deny
+deny:
 	$(CARGO) fetch --locked
-	$(CARGO) deny --offline check licenses bans sources
+	.ci/cargo-deny --offline check licenses bans sources
 
-advisories: cargo-deny ## Known vulnerabilities of dependencies; fetches RustSec's list, so it is not part of check.
-	$(CARGO) deny check advisories
+advisories: ## Known vulnerabilities of dependencies; fetches RustSec's list, so it is not part of check.
+	.ci/cargo-deny check advisories
 
 # All tests use one build. Each command selects the whole workspace, and then the targets to run by their
 # unique names. Selecting packages would change the features of shared dependencies and build them again.
@@ -112,6 +111,10 @@ advisories: cargo-deny ## Known vulnerabilities of dependencies; fetches RustSec
 TEST = $(CARGO) test --workspace --locked --no-fail-fast
 # The same with a fixed seed (SEED=N chooses another). It repeats tests that only missed a time limit.
 RUN = CARGO='$(CARGO)' integration-tests/run-tests
+# Cargo builds as the user, and starts the tests as root: through sudo, if necessary.
+AS_ROOT = $(CURDIR)/integration-tests/as-root
+runner = --config 'target.$(TRIPLE).runner = ["$(AS_ROOT)"$(1)]'
+RUN_AS_ROOT = $(RUN) $(call runner,)
 # The same build. Only `cargo build` lists the sources of a program, by which tests on hosts see that it is current.
 BUILD = $(CARGO) build --workspace --locked --exclude swarmlet-bench
 
@@ -119,26 +122,18 @@ BUILD = $(CARGO) build --workspace --locked --exclude swarmlet-bench
 CRATES := $(shell sed -n '/^members = /{s/.*\[//;s/[]",]//g;p}' Cargo.toml)
 test_names = $(basename $(notdir $(patsubst %/main.rs,%,$(wildcard $(1:%=%/tests/*.rs) $(1:%=%/tests/*/main.rs)))))
 SCENARIO_TESTS = $(call test_names,compat/compose core proto)
-# Tests of routes, rules and BPF programs. They need root, and programs that install-prerequisites installs.
-NAMESPACE_TESTS = steering kernel containers packets
-# The tests in docker need an engine, which test-docker starts for them. Those in s3_servers need their servers.
-CRATE_TESTS = $(filter-out docker s3_servers $(NAMESPACE_TESTS) $(SCENARIO_TESTS),\
+# Tests of BPF programs, which need root.
+KERNEL_TESTS = steering packets
+CRATE_TESTS = $(filter-out s3_servers $(KERNEL_TESTS) $(SCENARIO_TESTS),\
 	$(call test_names,$(filter-out integration-tests,$(CRATES))))
 HOST_TESTS = $(filter-out machines,$(call test_names,integration-tests))
 
-# One test on hosts for each promise of the README. `make test` runs these, and `make test-long` all others.
-PROMISES = \
-	laptop::three_hosts_with_ssh_become_a_cluster \
-	stacks::five_applications_keep_working \
-	https::an_application_gets_https_and_is_updated_without_a_failed_request \
-	faults::hosts::tasks_of_a_lost_host_run_elsewhere_within_10_s \
-	faults::writes::all_managers_killed_during_200_writes_lose_no_acknowledged_one \
-	no_connection_is_lost_although_a_balancer_is_restarted_and_the_leader_killed \
-	a_slow_starter_is_updated_without_a_failed_request \
-	network::containers_reach_each_other \
-	aws::refresh::six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request \
-	aws::scaling::load_adds_tasks_within_20_s_and_a_deployment_keeps_them \
-	docker_tools::tools_find_what_they_need
+# The name of a test or of its module moves it to `make test-long`.
+SKIP_LONG = --skip ::slow_ --skip as_root_ --skip real_engine::
+# The tests on hosts that `make test` runs. `make test-long` runs all others.
+TOUR = tour:: demo:: faults::writes::all_managers_killed_during_200_writes_lose_no_acknowledged_one
+
+RELEASES = $(sort $(shell grep -rhoE '"[0-9a-f]{8}"' integration-tests/tests/clusters/upgrade*))
 
 # Tests mostly wait, so more of them run at the same time than there are processors.
 LOOPBACK_THREADS = 3
@@ -146,14 +141,14 @@ LOOPBACK_THREADS = 3
 HOST_THREADS = 30
 TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
 
-test: ## Fast and loopback tests, and one test on hosts for each promise of the README (as root).
-	$(call stages,test-prepare static test-fast test-loopback test-promises)
+test: ## Fast and loopback tests, and a tour of the features on hosts (needs root or sudo).
+	$(call stages,test-prepare static test-fast test-loopback test-tour)
 
-test-long: ## All tests that `make test` leaves out, except those on virtual machines (as root).
-	$(call stages,test-prepare test-programs test-s3 test-kernel test-docker test-other-hosts)
+test-long: ## All tests that `make test` leaves out, except those on virtual machines (needs root or sudo, and micromamba).
+	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
-	$(call stages,test-prepare test-promises test-kernel test-docker test-other-hosts)
+	$(call stages,test-prepare-long test-tour test-kernel test-docker test-other-hosts)
 
 test-fast: ## Units, properties and scenarios: for every change.
 	$(TEST) --no-run --lib --bin swarmlet $(SCENARIO_TESTS:%=--test %)
@@ -164,13 +159,24 @@ test-loopback: ## Managers, balancers and clusters of daemons, on loopback.
 	$(TEST) --no-run --lib $(CRATE_TESTS:%=--test %)
 	$(call stages,test-raft test-daemons test-crates)
 
-test-smoke: test-prerequisites ## The main promises, on one cluster of three hosts (as root; 3 minutes).
+# One at a time. On two processors, two of these tests at once each take twice as long, and nodes miss heartbeats.
+test-tour: test-prerequisites ## One cluster of hosts under load uses the main features; the demo; acknowledged writes.
 	$(BUILD) --bins --test clusters
-	$(RUN) --test clusters -- smoke::
+	$(RUN_AS_ROOT) --test clusters -- $(TOUR) --test-threads=1
 
-# Downloads leave the processors to the compiler.
+test-simulation: ## The long simulations of core, with a new seed unless SEED=N names one.
+	SEED=$(or $(SEED),$(shell date +%s)) $(RUN) --test simulated -- ::slow_
+
+# Downloads leave the processors to the compiler. The compiler's output would hide sudo's question for the password.
 test-prepare:
+	@'$(AS_ROOT)' true
 	+$(MAKE) --no-print-directory --jobs test-prerequisites test-build
+
+# The tests of upgrades run as root, who may have no toolchain to build the releases.
+test-prepare-long:
+	integration-tests/install-prerequisites long
+	+$(MAKE) --no-print-directory test-build
+	for commit in $(RELEASES); do integration-tests/build-release $$commit || exit; done
 
 test-prerequisites:
 	integration-tests/install-prerequisites
@@ -184,28 +190,27 @@ test-runner:
 	integration-tests/test-run-tests
 
 test-units:
-	$(RUN) --lib --bin swarmlet -- --skip raft:: --skip as_root_
+	$(RUN) --lib --bin swarmlet -- --skip raft:: $(SKIP_LONG)
 
 test-scenarios:
-	$(RUN) $(SCENARIO_TESTS:%=--test %)
+	$(RUN) $(SCENARIO_TESTS:%=--test %) -- $(SKIP_LONG)
 
 test-raft:
-	$(RUN) --lib -- raft:: --test-threads=$(LOOPBACK_THREADS)
+	$(RUN) --lib -- raft:: $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
 
 test-daemons:
-	$(RUN) --test daemons -- --skip as_root_ --test-threads=$(LOOPBACK_THREADS)
+	$(RUN) --test daemons -- $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
 
 test-crates:
-	$(RUN) $(patsubst %,--test %,$(filter-out daemons,$(CRATE_TESTS))) -- --skip as_root_ --test-threads=$(LOOPBACK_THREADS)
+	$(RUN) $(patsubst %,--test %,$(filter-out daemons,$(CRATE_TESTS))) -- $(SKIP_LONG) --test-threads=$(LOOPBACK_THREADS)
 
-# One at a time. On two processors, two of these tests at once each take twice as long, and nodes miss heartbeats.
-test-promises:
-	$(RUN) --test clusters -- $(PROMISES) --test-threads=1
+test-slow:
+	$(RUN) --lib $(patsubst %,--test %,$(filter-out simulated,$(SCENARIO_TESTS) $(CRATE_TESTS))) -- ::slow_ --test-threads=2
 
 # One of them uses the traffic generator of the benchmarks.
 test-other-hosts:
 	$(CARGO) build --workspace --locked --bin bench
-	$(RUN) $(HOST_TESTS:%=--test %) -- $(PROMISES:%=--skip %) --test-threads=$(HOST_THREADS)
+	$(RUN_AS_ROOT) $(HOST_TESTS:%=--test %) -- $(TOUR:%=--skip %) --test-threads=$(HOST_THREADS)
 
 # Unit tests of the benchmarks and of other programs. They would make the build of `make test` longer.
 test-programs:
@@ -215,12 +220,12 @@ test-s3:
 	$(RUN) --test s3_servers
 
 test-kernel:
-	$(RUN) $(NAMESPACE_TESTS:%=--test %)
-	$(RUN) --lib $(CRATE_TESTS:%=--test %) -- as_root_
+	$(RUN_AS_ROOT) $(KERNEL_TESTS:%=--test %)
+	$(RUN_AS_ROOT) --lib $(CRATE_TESTS:%=--test %) -- as_root_
 
+ON_A_HOST = , "$(DEBUG)/hosts", "1"
 test-docker:
-	$(TEST) --no-run --test docker
-	$(DEBUG)/hosts 1 env -C $(CURDIR) $(RUN) --test docker
+	$(RUN) $(call runner,$(ON_A_HOST)) --test runtimes -- real_engine::
 
 static: test-build
 	@if ldd $(DEBUG)/swarmlet 2>&1 | grep -Eq 'statically linked|not a dynamic executable'; \
@@ -240,7 +245,7 @@ test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 
 	$(TEST) --config 'target.$(TRIPLE).runner = ["$(CURDIR)/integration-tests/on-kernels"]' --test packets -- --test-threads=1 $(TESTS)
 
 test-machines: test-verifiers ## Also installs, upgrades, reboots and removes a cluster on two virtual machines (as root; not in CI).
-	integration-tests/install-prerequisites
+	integration-tests/install-prerequisites packages
 	$(BUILD) --bins --test machines
 	SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
 

@@ -42,7 +42,7 @@ struct Setup {
 /// An engine with the image, and a node of the test's own.
 fn setup(node: u128) -> Setup {
     let host = std::env::var("SWARMLET_TEST_DOCKER_HOST")
-        .expect("SWARMLET_TEST_DOCKER_HOST names no engine: run `make test-docker` as root");
+        .expect("SWARMLET_TEST_DOCKER_HOST names no engine: run `make test-docker`");
     static IMPORTED: OnceLock<()> = OnceLock::new();
     IMPORTED.get_or_init(|| import(&host));
     let unique = SystemTime::now()

@@ -1,4 +1,4 @@
-//! The main promises, one after the other on one swarm and under load: what `make test-smoke` runs.
+//! The main promises, one after the other on one swarm and under load.
 //! Each has a test that looks closer, here or in `updates` and `faults`.
 
 use std::time::{Duration, Instant};
