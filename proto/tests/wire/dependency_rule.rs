@@ -34,7 +34,6 @@ const ALLOWED: [(&str, &[&str]); 19] = [
         "daemon",
         &[
             "core",
-            "archive",
             "proto",
             "manager",
             "agent",
@@ -252,7 +251,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        if name == "tests" || name.ends_with("_tests") {
+        if matches!(name, "tests" | "testing") || name.ends_with("_tests") {
             continue;
         }
         match path.is_dir() {

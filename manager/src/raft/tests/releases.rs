@@ -7,14 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
+use std::time::Duration;
 
 use openraft::EntryPayload;
 use prost::Message;
 use swarmlet_archive::sealed::{Key, Kind, Reader};
 use swarmlet_core::command::{Command, Proposal};
 use swarmlet_core::model::{Cluster, Digest, Service, StoredImage, Version};
+use swarmlet_core::round::{Heard, Rounds};
 use swarmlet_core::state::State;
-use swarmlet_core::{apply, deployment, orchestrator, scheduler, schema, triggers};
+use swarmlet_core::{apply, schema};
 use swarmlet_proto::blobs::{Decoder, digest_of};
 use swarmlet_proto::{encode_comparable, encode_snapshot, v1};
 
@@ -262,16 +264,14 @@ fn an_upgrade_replaces_no_task_and_runs_no_step_or_job() {
     }
 }
 
+/// A leader that has led for a while decides nothing, except about the nodes that it has not heard.
 #[track_caller]
 fn check_idle(state: &State) {
-    let now = state.time();
-    let mut decisions = orchestrator::reconcile(state, now, 1);
-    decisions.extend(scheduler::schedule(state, now, 1));
-    decisions.extend(triggers::advance(state, now).into_iter().map(Into::into));
-    decisions.extend(
-        deployment::advance(state, now, 1)
-            .into_iter()
-            .map(Into::into),
-    );
+    let heard = Heard {
+        leader_for: Duration::from_secs(60),
+        ..Heard::default()
+    };
+    let mut decisions = Rounds::default().decide(state, heard, state.time(), 1);
+    decisions.retain(|one| !matches!(one.command, Command::ReportProblems { .. }));
     assert!(decisions.is_empty(), "{decisions:?}");
 }
