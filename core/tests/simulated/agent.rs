@@ -2,12 +2,15 @@
 //! and does with containers what the simulated world says.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use swarmlet_core::drain::NodeAck;
 use swarmlet_core::endpoints::{EndpointState, Table};
 use swarmlet_core::model::{
     ContainerStatus, PortMode, Task, TaskId, TaskPort, TaskState, TaskStatus, Timestamp, Version,
 };
+
+use crate::options::seconds;
 
 /// What becomes of the containers of a service; healthy ones run until they are stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -25,6 +28,32 @@ pub(crate) enum Behaviour {
     Missing,
     /// They start, and their health check never passes.
     NeverHealthy,
+    /// They run, and every request fails.
+    AnswersErrors,
+}
+
+impl Behaviour {
+    pub(crate) fn parse(text: &str) -> Self {
+        let milliseconds = |time: &str| u64::try_from(seconds(time).as_millis()).unwrap();
+        match text.split_once('=') {
+            Some(("crash", time)) => Self::CrashesAfter(milliseconds(time)),
+            Some(("exit", time)) => Self::CompletesAfter(milliseconds(time)),
+            Some(("fails-first", time)) => Self::FailsFirstRun(milliseconds(time)),
+            None if text == "missing" => Self::Missing,
+            None if text == "healthy" => Self::Healthy,
+            None if text == "never-healthy" => Self::NeverHealthy,
+            None if text == "errors" => Self::AnswersErrors,
+            _ => panic!("what is {text:?}?"),
+        }
+    }
+
+    /// What the commands of a task's containers say. A sidecar that fails ends the whole task.
+    pub(crate) fn of(task: &Task) -> Option<Self> {
+        let commands = task.spec.containers.iter().flat_map(|one| &one.args);
+        commands
+            .map(|text| Self::parse(text))
+            .find(|it| *it != Self::Healthy)
+    }
 }
 
 /// One container, or what is left of it.
@@ -36,6 +65,8 @@ struct Container {
     port: u16,
     error: Option<String>,
     ejected: bool,
+    /// When it got the signal to stop.
+    signalled: Option<Timestamp>,
 }
 
 /// The agent of one node.
@@ -43,6 +74,10 @@ struct Container {
 pub(crate) struct Agent {
     /// Whether the managers can hear it.
     pub(crate) connected: bool,
+    /// How long its containers take to stop.
+    pub(crate) stop_time: Duration,
+    /// Whether its host has no power, until it is connected again.
+    is_off: bool,
     containers: BTreeMap<TaskId, Container>,
     next_port: u16,
     ack: NodeAck,
@@ -71,6 +106,7 @@ impl Agent {
                     port,
                     error: None,
                     ejected: false,
+                    signalled: None,
                     task: task.clone(),
                 }
             });
@@ -81,9 +117,38 @@ impl Agent {
     /// One transition per container at most. What a disconnected agent does stays as it was
     /// told last.
     pub(crate) fn step(&mut self, now: Timestamp, behaviour: impl Fn(&Task) -> Behaviour) {
+        self.is_off &= !self.connected;
+        let is_ending = |it: &&Container| {
+            let ends_now = it.task.desired > TaskState::Running && self.stop_time.is_zero();
+            it.is_up() && !it.task.is_member() && !ends_now
+        };
+        let ending = self.containers.values().filter(is_ending);
+        let ending: Vec<Task> = ending.map(|it| it.task.clone()).collect();
         for container in self.containers.values_mut() {
-            container.step(now, behaviour(&container.task));
+            if self.is_off || container.state.is_terminal() {
+                continue;
+            }
+            let waits = container.state == TaskState::Ready
+                && ending.iter().any(|other| waits_for(&container.task, other));
+            if container.task.desired > TaskState::Running {
+                container.stop(now, self.stop_time);
+            } else if !waits {
+                container.step(now, behaviour(&container.task));
+            }
         }
+    }
+
+    /// Its containers end, and it does nothing until it is connected again.
+    pub(crate) fn power_off(&mut self, now: Timestamp) {
+        (self.connected, self.is_off) = (false, true);
+        for container in self.containers.values_mut().filter(|it| it.is_up()) {
+            container.fail(TaskState::Failed, "task: non-zero exit (255)", now);
+        }
+    }
+
+    /// The task of each container as it was assigned last, and the true state of the container.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = (&Task, TaskState)> {
+        self.containers.values().map(|it| (&it.task, it.state))
     }
 
     /// The state of every container, as after a reconnect: reports are idempotent.
@@ -154,13 +219,17 @@ impl Agent {
 }
 
 impl Container {
+    fn is_up(&self) -> bool {
+        matches!(self.state, TaskState::Starting | TaskState::Running)
+    }
+
+    fn stop(&mut self, now: Timestamp, takes: Duration) {
+        if now.since(*self.signalled.get_or_insert(now)) >= takes || !self.is_up() {
+            self.enter(TaskState::Shutdown, now);
+        }
+    }
+
     fn step(&mut self, now: Timestamp, behaviour: Behaviour) {
-        if self.state.is_terminal() {
-            return;
-        }
-        if self.task.desired > TaskState::Running {
-            return self.enter(TaskState::Shutdown, now);
-        }
         match (self.state, behaviour) {
             (TaskState::Preparing, Behaviour::Missing) => {
                 let image = self.task.spec.containers[0].image.clone();
@@ -216,4 +285,11 @@ impl Container {
             },
         }
     }
+}
+
+/// Whether a task waits for the end of another one on its node, as in `agent/src/worker/predecessor.rs`.
+fn waits_for(next: &Task, ending: &Task) -> bool {
+    let theirs = ending.volumes();
+    (next.service != ending.service || next.slot == ending.slot)
+        && next.volumes().iter().any(|name| theirs.contains(name))
 }

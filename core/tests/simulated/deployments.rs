@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use swarmlet_core::apply::Rejection;
 use swarmlet_core::deployment;
 use swarmlet_core::model::{
     Condition, Dependency, Deployment, DeploymentId, DeploymentState, FailureAction,
     NAMESPACE_LABEL, NewDeployment, RestartCondition, ServiceMode, ServiceSpec, StackChange, Task,
     TaskState, UpdateConfig, UpdateOrder,
 };
-use swarmlet_core::random::Random;
 use swarmlet_core::verdict::PATIENCE;
 
 use crate::agent::Behaviour;
@@ -21,7 +21,7 @@ use crate::cases;
 use crate::objects::{self, node};
 use crate::simulation::Simulation;
 
-const STACK: &str = "shop";
+pub(crate) const STACK: &str = "shop";
 const REPLICAS: usize = 3;
 
 /// The images that work have this prefix.
@@ -95,7 +95,6 @@ fn step() -> impl Strategy<Value = (Step, u32)> {
 /// A simulated cluster with one stack.
 struct Shop {
     simulation: Simulation,
-    random: Random,
     config: UpdateConfig,
     files: Files,
     /// The deployments whose verdict was checked.
@@ -111,7 +110,6 @@ impl Shop {
         simulation.behaviours.extend(images);
         Self {
             simulation,
-            random: Random::new(seed),
             config,
             files,
             checked: BTreeSet::new(),
@@ -144,15 +142,9 @@ impl Shop {
     }
 
     fn deploy(&mut self) {
-        let changes = self.specs().map(|mut spec| {
-            let state = &self.simulation.state;
-            if let Some(service) = state.service_named(&spec.name) {
-                deployment::continue_service(state, service, &mut spec);
-            }
-            let (id, spec) = (self.simulation.service_id(), Box::new(spec));
-            StackChange::PutService { id, spec }
-        });
-        self.start(changes.into(), None);
+        let specs = self.specs().into();
+        let changes = changes(&mut self.simulation, specs);
+        self.start(changes, None);
     }
 
     fn roll_back(&mut self, to: Option<u32>) {
@@ -161,7 +153,7 @@ impl Shop {
         let Ok(target) = deployment::target(state, STACK, to) else {
             return;
         };
-        let changes = deployment::rollback(state, target, &mut self.random);
+        let changes = deployment::rollback(state, target, &mut self.simulation.random);
         let migrate = |shop: &Self| shop.simulation.state.service_named("migrate").cloned();
         let (number, before) = (target.number, migrate(self));
         self.start(changes, Some(number));
@@ -173,21 +165,10 @@ impl Shop {
     }
 
     fn start(&mut self, changes: Vec<StackChange>, restores: Option<u32>) {
-        let new = NewDeployment {
-            id: DeploymentId::from_random(self.random.next_u128()),
-            stack: STACK.to_owned(),
-            number: 0,
-            user: "ci".to_owned(),
-            changes: 0,
-            restores,
-            rolls_back: self.files.rolls_back && restores.is_none(),
-            patience: PATIENCE,
-        };
-        let state = &self.simulation.state;
-        let commands = deployment::start(state, new, changes, state.time(), &mut self.random);
-        for command in commands.unwrap() {
-            self.simulation.user(command).unwrap();
-        }
+        let rolls_back = self.files.rolls_back && restores.is_none();
+        let edit =
+            |new: &mut NewDeployment| (new.restores, new.rolls_back) = (restores, rolls_back);
+        start(&mut self.simulation, changes, edit).unwrap();
     }
 
     fn take(&mut self, step: &Step) {
@@ -253,6 +234,41 @@ impl Shop {
             );
         }
     }
+}
+
+/// The changes of `stack deploy`.
+pub(crate) fn changes(simulation: &mut Simulation, specs: Vec<ServiceSpec>) -> Vec<StackChange> {
+    let put = |mut spec: ServiceSpec| {
+        if let Some(service) = simulation.state.service_named(&spec.name) {
+            deployment::continue_service(&simulation.state, service, &mut spec);
+        }
+        let (id, spec) = (simulation.service_id(), Box::new(spec));
+        StackChange::PutService { id, spec }
+    };
+    specs.into_iter().map(put).collect()
+}
+
+/// Starts a deployment as the control API does.
+pub(crate) fn start(
+    simulation: &mut Simulation,
+    changes: Vec<StackChange>,
+    edit: impl FnOnce(&mut NewDeployment),
+) -> Result<(), Rejection> {
+    let mut new = NewDeployment {
+        id: DeploymentId::from_random(simulation.random.next_u128()),
+        stack: STACK.to_owned(),
+        number: 0,
+        user: "ci".to_owned(),
+        changes: 0,
+        restores: None,
+        rolls_back: false,
+        patience: PATIENCE,
+    };
+    edit(&mut new);
+    let now = simulation.time();
+    let commands = deployment::start(&simulation.state, new, changes, now, &mut simulation.random)?;
+    let mut outcomes = simulation.propose(commands).into_iter();
+    outcomes.try_for_each(|outcome| outcome.map(drop))
 }
 
 fn image(task: &Task) -> &str {

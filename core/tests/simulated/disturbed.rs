@@ -5,11 +5,11 @@
 //! deciders must come to the same end, since each looks at nothing but the state.
 //!
 //! Which decisions are disturbed is drawn by a fixed seed. `SEED` chooses another
-//! one; `DISTURBED_RUNS` says how many are tried. An ignored test tries everything that can happen to
-//! each decision of each scenario:
+//! one; `DISTURBED_RUNS` says how many are tried. The slow test tries a share of all that can happen to
+//! each decision of each scenario. `DISTURBED_ONE_IN=1` tries all of it:
 //!
 //! ```text
-//! cargo test --release -p swarmlet-core --test simulated disturbed -- --ignored --nocapture
+//! DISTURBED_ONE_IN=1 cargo test --release -p swarmlet-core --test simulated disturbed::slow -- --nocapture
 //! ```
 
 use std::collections::BTreeMap;
@@ -29,6 +29,9 @@ use crate::simulation::Simulation;
 
 /// So many runs take about 5 s without optimisation.
 const RUNS: usize = 50;
+
+/// The slow test tries one in so many disturbances.
+const ONE_IN: u64 = 5;
 
 /// The latest that a late decision is applied, in proposals.
 const LATEST: u64 = 4;
@@ -99,14 +102,16 @@ fn scenarios_end_as_written_although_a_decision_is_disturbed() {
 }
 
 #[test]
-#[ignore = "takes many minutes: run it after changes of the deciders"]
-fn scenarios_end_as_written_whichever_decision_is_disturbed() {
-    let files = Mutex::new(files().into_iter());
+fn slow_scenarios_end_as_written_whichever_decision_is_disturbed() {
+    let seed = seed();
+    let one_in = std::env::var("DISTURBED_ONE_IN").map_or(ONE_IN, |text| text.parse().unwrap());
+    let files = Mutex::new(files().into_iter().zip(0..));
     let next = || files.lock().unwrap().next();
     let play_some = || {
         let mut differences = String::new();
-        while let Some(file) = next() {
-            differences += &Scenario::read(&file).disturb_all();
+        while let Some((file, number)) = next() {
+            differences +=
+                &Scenario::read(&file).disturb_some(Random::for_version(seed, number), one_in);
         }
         differences
     };
@@ -116,7 +121,7 @@ fn scenarios_end_as_written_whichever_decision_is_disturbed() {
         let ended = players.into_iter().map(|player| player.join().unwrap());
         ended.collect()
     });
-    assert!(differences.is_empty(), "{differences}");
+    assert!(differences.is_empty(), "SEED={seed}{differences}");
 }
 
 /// A scenario that was played without a disturbance.
@@ -141,14 +146,14 @@ impl Scenario {
         }
     }
 
-    /// Plays it with each disturbance of each decision. Returns all other ends.
-    fn disturb_all(&self) -> String {
+    /// Plays it with one in so many of all disturbances. Returns all other ends.
+    fn disturb_some(&self, mut random: Random, one_in: u64) -> String {
         let begun = Instant::now();
         let mut runs = 0;
         let mut differences = String::new();
         for (index, &commands) in self.decisions.iter().enumerate() {
             let decision = index + 1;
-            for kind in Kind::all(commands) {
+            for kind in Kind::all(commands).filter(|_| random.below(one_in) == 0) {
                 differences += &self.disturb(Disturbance { decision, kind });
                 runs += 1;
             }

@@ -1,5 +1,5 @@
 //! The whole of core against fake agents on a virtual clock: scenarios with golden output, and
-//! random commands and faults against the invariants.
+//! random commands and faults against the invariants. `mixed` has all features at once.
 
 // The attribute repeats what is true of this whole target, so that the lints know it, too.
 #[cfg(test)]
@@ -12,6 +12,8 @@ mod deployments;
 mod disturbed;
 #[cfg(test)]
 mod frozen_rules;
+#[cfg(test)]
+mod mixed;
 #[cfg(test)]
 mod mounts;
 #[cfg(test)]

@@ -9,6 +9,9 @@
 //! volume=NAME:PATH
 //! image=IMAGE made-for=OS/ARCH[,OS/ARCH…]
 //! behaves=healthy|missing|never-healthy|crash=SECONDSs|exit=SECONDSs|fails-first=SECONDSs force
+//! does|step|sidecar=BEHAVIOUR        as `behaves`, or `errors`, but part of the specification
+//! canary=PERCENT% blue-green bake=SECONDSs manual autoscale on=NODE backup=VOLUME
+//! every-minute queue skip-missed time-limit=SECONDSs
 //! [rollback-] parallelism=N delay=SECONDSs monitor=SECONDSs ratio=R deadline=SECONDSs
 //!             action=pause|continue|rollback order=stop-first|start-first
 //!             min-healthy=PERCENT max=PERCENT
@@ -17,8 +20,10 @@
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    Condition, Dependency, FailureAction, ModeKind, Node, Platform, PortMode, PortSpec, Preference,
-    Protocol, RestartCondition, ServiceMode, ServiceSpec, Strategy, UpdateConfig, UpdateOrder,
+    Autoscale, BACKUP_LABEL, Concurrency, Condition, ContainerSpec, Dependency, FailureAction,
+    MissedFires, ModeKind, Node, OneOffCommand, Platform, PortMode, PortSpec, Preference,
+    Promotion, Protocol, RestartCondition, ServiceMode, ServiceSpec, Sidecar, Strategy,
+    UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 
 use crate::agent::Behaviour;
@@ -31,16 +36,7 @@ pub(crate) fn seconds(text: &str) -> Duration {
 }
 
 pub(crate) fn behave(simulation: &mut Simulation, name: &str, text: &str) {
-    let milliseconds = |time: &str| u64::try_from(seconds(time).as_millis()).unwrap();
-    let behaviour = match text.split_once('=') {
-        Some(("crash", time)) => Behaviour::CrashesAfter(milliseconds(time)),
-        Some(("exit", time)) => Behaviour::CompletesAfter(milliseconds(time)),
-        Some(("fails-first", time)) => Behaviour::FailsFirstRun(milliseconds(time)),
-        None if text == "missing" => Behaviour::Missing,
-        None if text == "healthy" => Behaviour::Healthy,
-        None if text == "never-healthy" => Behaviour::NeverHealthy,
-        _ => panic!("what is {text:?}?"),
-    };
+    let behaviour = Behaviour::parse(text);
     simulation.behaviours.insert(name.to_owned(), behaviour);
 }
 
@@ -121,6 +117,55 @@ pub(crate) fn set(simulation: &mut Simulation, spec: &mut ServiceSpec, option: &
         "image" => value.clone_into(&mut spec.task.containers[0].image),
         "behaves" => behave(simulation, &spec.name, value),
         "force" => spec.task.force_update += 1,
+        _ => set_feature(spec, key, value),
+    }
+}
+
+fn set_feature(spec: &mut ServiceSpec, key: &str, value: &str) {
+    let args = vec![value.to_owned()];
+    match key {
+        "does" => spec.task.containers[0].args = args,
+        "step" => spec.pre_start.push(OneOffCommand {
+            args,
+            ..OneOffCommand::default()
+        }),
+        "sidecar" => {
+            let name = format!("{}-sidecar-{}", spec.name, spec.task.containers.len());
+            spec.task.containers.push(ContainerSpec {
+                image: "proxy".to_owned(),
+                args,
+                sidecar: Some(Sidecar {
+                    name,
+                    ..Sidecar::default()
+                }),
+                ..ContainerSpec::default()
+            });
+        }
+        "canary" => spec.release.canary = Some(value.parse().unwrap()),
+        "blue-green" => spec.release.strategy = Some(UpdateStrategy::BlueGreen),
+        "bake" => spec.release.bake = Some(seconds(value)),
+        "manual" => spec.release.promote = Some(Promotion::Manual),
+        "autoscale" => {
+            spec.autoscale = Some(Autoscale {
+                min: 1,
+                max: 4,
+                cpu_percent: None,
+            })
+        }
+        "on" => {
+            spec.task.placement.constraints =
+                vec![format!("node.hostname=={value}").parse().unwrap()]
+        }
+        "backup" => spec
+            .labels
+            .extend([(format!("{BACKUP_LABEL}{value}"), "files".to_owned())]),
+        "every-minute" => {
+            spec.mode = ModeKind::ReplicatedJob.initial();
+            spec.triggers.schedule = Some("* * * * *".to_owned());
+        }
+        "queue" => spec.triggers.concurrency = Some(Concurrency::Queue),
+        "skip-missed" => spec.triggers.missed_fires = Some(MissedFires::Skip),
+        "time-limit" => spec.triggers.timeout = Some(seconds(value)),
         _ => set_update(&mut spec.update, key, value),
     }
 }

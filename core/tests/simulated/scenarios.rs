@@ -272,7 +272,11 @@ impl Player {
 }
 
 /// What happens to a node, or what a user wants of it.
-fn change_node(simulation: &mut Simulation, id: &NodeId, change: (&str, &[&str])) -> Outcome {
+pub(crate) fn change_node(
+    simulation: &mut Simulation,
+    id: &NodeId,
+    change: (&str, &[&str]),
+) -> Outcome {
     match change {
         (word @ ("lose" | "return"), []) => {
             simulation.agents.get_mut(id).unwrap().connected = word == "return";

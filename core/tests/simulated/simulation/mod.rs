@@ -1,20 +1,24 @@
 //! A cluster in one thread: the replicated state, a leader, and an agent per node. Every step
 //! checks the invariants.
 
+mod log;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarmlet_core::apply::{Outcome, apply};
+use swarmlet_core::apply::Outcome;
+use swarmlet_core::autoscale::CpuUse;
 use swarmlet_core::clock::Clock;
-use swarmlet_core::command::{Command, Proposal};
+use swarmlet_core::command::Command;
 use swarmlet_core::drain::Acks;
-use swarmlet_core::events::{Action, Observer};
+use swarmlet_core::events::Observer;
 use swarmlet_core::model::{
     Node, NodeId, NodeSpec, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, TaskStatus,
     Timestamp, Version,
 };
 use swarmlet_core::random::Random;
+use swarmlet_core::release::Counted;
 use swarmlet_core::round::{Heard, Rounds};
 use swarmlet_core::state::State;
 use swarmlet_core::{endpoints, invariants, liveness, rerun};
@@ -23,7 +27,7 @@ use crate::agent::{Agent, Behaviour};
 use crate::disturbed::{Disturbance, Kind};
 use crate::objects::cluster;
 
-/// Time between two looks at the world.
+/// The default of [`Simulation::tick`].
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 /// Commands that may be repeated by `replay`.
@@ -42,9 +46,20 @@ pub(crate) struct Simulation {
     pub(crate) agents: BTreeMap<NodeId, Agent>,
     pub(crate) behaviours: BTreeMap<String, Behaviour>,
     pub(crate) connections: BTreeMap<TaskId, u64>,
+    /// The time between two looks at the world.
+    pub(crate) tick: Duration,
+    /// Whether events are printed.
+    pub(crate) is_traced: bool,
+    /// The routing table that connected nodes have, what their balancers have counted, and what tasks use.
+    pub(crate) table: endpoints::Table,
+    pub(crate) counted: Vec<Counted>,
+    pub(crate) cpu: BTreeMap<TaskId, CpuUse>,
+    pub(crate) elections: usize,
+    /// The version of the state from which each node has its tasks.
+    assigned: BTreeMap<NodeId, Version>,
     /// The first task of each image.
     first_runs: BTreeMap<String, TaskId>,
-    random: Random,
+    pub(crate) random: Random,
     begin: Timestamp,
     /// What happens to one of the leader's decisions, and how many commands each of them had.
     pub(crate) disturbance: Option<Disturbance>,
@@ -76,6 +91,13 @@ impl Simulation {
             agents: BTreeMap::new(),
             behaviours: BTreeMap::new(),
             connections: BTreeMap::new(),
+            tick: TICK,
+            is_traced: false,
+            table: endpoints::Table::default(),
+            counted: Vec::new(),
+            cpu: BTreeMap::new(),
+            elections: 0,
+            assigned: BTreeMap::new(),
             first_runs: BTreeMap::new(),
             random: Random::new(seed),
             begin,
@@ -129,10 +151,29 @@ impl Simulation {
     }
 
     /// The cluster's time, as the leader knows it.
-    fn time(&mut self) -> Timestamp {
+    pub(crate) fn time(&mut self) -> Timestamp {
         let wall = Timestamp(self.now.0.saturating_add_signed(self.wall_ahead_ms));
         let uptime = self.elapsed();
         self.clock.now(self.state.time(), wall, uptime)
+    }
+
+    pub(crate) fn leader_for(&self) -> Duration {
+        self.now.since(self.leader_since)
+    }
+
+    pub(crate) fn is_connected(&self, node: &NodeId) -> bool {
+        self.agents.get(node).is_some_and(|agent| agent.connected)
+    }
+
+    /// The containers of all hosts, with their true states.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = (&Task, TaskState)> {
+        self.agents.values().flat_map(Agent::containers)
+    }
+
+    pub(crate) fn trace(&self, text: std::fmt::Arguments<'_>) {
+        if self.is_traced {
+            println!("{:6.1}s {text}", self.elapsed().as_secs_f64());
+        }
     }
 
     /// A new service identifier.
@@ -216,6 +257,7 @@ impl Simulation {
         self.clock = Clock::default();
         self.clock.hear(time, self.elapsed());
         self.leader_since = self.now;
+        self.elections += 1;
         self.heard.clear();
         self.left.clear();
         self.acks = Acks::default();
@@ -246,7 +288,7 @@ impl Simulation {
     pub(crate) fn run_without_leader(&mut self, time: Duration) {
         let end = self.now.after(time);
         while self.now < end {
-            self.now = self.now.after(TICK);
+            self.now = self.now.after(self.tick);
             let now = self.now;
             for agent in self.agents.values_mut() {
                 agent.step(now, |task| {
@@ -277,7 +319,7 @@ impl Simulation {
 
     /// One tick: agents act and report, then the leader decides until it has nothing to do.
     pub(crate) fn tick(&mut self) {
-        self.now = self.now.after(TICK);
+        self.now = self.now.after(self.tick);
         let reports = self.agents_act();
         self.remember(&reports);
         self.propose(reports);
@@ -318,11 +360,17 @@ impl Simulation {
                 self.first_runs.insert(image.clone(), task.id.clone());
             }
         }
-        let table = endpoints::derive(&self.state);
+        let version = self.state.version();
+        if self.table.version != version {
+            self.table = endpoints::derive(&self.state);
+        }
         let mut reports = Vec::new();
         for (id, agent) in &mut self.agents {
             let member = self.state.node(id).is_some();
-            if agent.connected && member {
+            if agent.connected
+                && member
+                && self.assigned.insert(id.clone(), version) != Some(version)
+            {
                 let tasks = self.state.tasks_on(id).cloned().collect();
                 agent.assign(tasks, self.now);
             }
@@ -337,7 +385,7 @@ impl Simulation {
             if agent.table_version() > Version(0) {
                 self.acks.hear(id, agent.ack().clone());
             }
-            agent.route(&table, &self.connections);
+            agent.route(&self.table, &self.connections);
             for (task, status) in agent.statuses(self.now) {
                 let known = self.state.task(&task).map(|task| &task.status);
                 // A report that brings no news is left out here to keep proposals readable;
@@ -366,7 +414,9 @@ impl Simulation {
             .map(|(id, &at)| (id.clone(), self.now.since(at)));
         let left = self.left.iter().map(|id| (id.clone(), liveness::LEFT));
         let mut heard = Heard {
-            leader_for: self.now.since(self.leader_since),
+            leader_for: self.leader_for(),
+            counted: self.counted.clone(),
+            cpu: self.cpu.clone(),
             acks: self.acks.nodes.clone(),
             ..Heard::default()
         };
@@ -379,7 +429,8 @@ impl Simulation {
         let (now, seed) = (self.time(), self.random.next_u64());
         let is_idle = self.rounds.is_settled(&self.state, now);
         let decisions = self.rounds.decide(&self.state, self.hear(), now, seed);
-        if is_idle {
+        // This check takes most of the time of an idle tick, so simulations with long ticks take samples.
+        if is_idle && (self.tick == TICK || seed.is_multiple_of(4)) {
             let mut awake = Rounds::default();
             let missed = awake.decide(&self.state, Heard::default(), now, seed);
             assert!(
@@ -396,7 +447,7 @@ impl Simulation {
         self.recent.drain(..surplus);
     }
 
-    fn propose(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
+    pub(crate) fn propose(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
         let outcomes = self.write(commands);
         match self.late.take() {
             Some((0, commands)) => drop(self.write(commands)),
@@ -404,72 +455,6 @@ impl Simulation {
             None => {}
         }
         outcomes
-    }
-
-    /// One log entry.
-    fn write(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
-        if commands.is_empty() {
-            return Vec::new();
-        }
-        let before = self.state.clone();
-        let proposal = Proposal::new(self.time(), commands);
-        let index = Version(before.version().0 + 1);
-        let outcomes = apply(&mut self.state, index, &proposal);
-        let checked = invariants::check(&self.state)
-            .and_then(|()| invariants::check_step(&before, &self.state));
-        if let Err(violation) = checked {
-            panic!("{violation}\nafter {:#?}", proposal.commands);
-        }
-        self.check_connections(&before);
-        self.check_events(&before, &proposal, &outcomes);
-        let mut replica = before;
-        assert_eq!(apply(&mut replica, index, &proposal), outcomes);
-        assert_eq!(replica, self.state, "replicas differ");
-        outcomes
-    }
-
-    /// A manager that has just started derives the same events, and each end of a task is one of them.
-    fn check_events(&mut self, before: &State, proposal: &Proposal, outcomes: &[Outcome]) {
-        let events = self.observer.events(&self.state, proposal, outcomes);
-        let mut started = Observer::new(Arc::new(before.clone()));
-        let others = started.events(&self.state, proposal, outcomes);
-        assert_eq!(events, others, "events depend on when a manager started");
-        let dead = events.iter().filter(|event| event.action == Action::Die);
-        let dead: BTreeSet<&str> = dead.map(|event| event.id.as_str()).collect();
-        let was_live = |task: &&Task| before.task(&task.id).is_some_and(Task::is_live);
-        let ended = self.state.tasks().filter(|task| !task.is_live());
-        let ended: BTreeSet<&str> = ended
-            .filter(was_live)
-            .map(|task| task.id.as_str())
-            .collect();
-        assert_eq!(dead, ended);
-    }
-
-    /// No task that drains is told to stop while it has connections, before its drain timeout. The
-    /// cluster's time may run faster by a twentieth.
-    fn check_connections(&mut self, before: &State) {
-        for task in self.state.tasks().filter(|task| task.draining.is_some()) {
-            let since = *self.drains.entry(task.id.clone()).or_insert(self.now);
-            let was_kept = before
-                .task(&task.id)
-                .is_some_and(|task| task.desired <= TaskState::Running);
-            let told = was_kept && task.desired > TaskState::Running && task.is_live();
-            let connections = self
-                .connections
-                .get(&task.id)
-                .is_some_and(|&count| count > 0);
-            if told && connections {
-                let service = self.state.service(&task.service);
-                let timeout =
-                    service.map_or(Duration::ZERO, |service| service.spec.lb.drain_timeout());
-                let waited = self.now.since(since) + TICK;
-                assert!(
-                    waited >= timeout * 19 / 20,
-                    "{} lost connections after {waited:?}",
-                    task.name()
-                );
-            }
-        }
     }
 
     /// Whether exactly those containers run that should.
@@ -493,7 +478,7 @@ impl Simulation {
     }
 }
 
-/// What becomes of a task's container: what its image does, or else what its service does.
+/// What becomes of a task's container: what its command, else its image, else its service does.
 fn behaviour(
     behaviours: &BTreeMap<String, Behaviour>,
     first_runs: &BTreeMap<String, TaskId>,
@@ -503,7 +488,7 @@ fn behaviour(
     let known = behaviours
         .get(image)
         .or_else(|| behaviours.get(&task.service_name));
-    match known.copied().unwrap_or_default() {
+    match Behaviour::of(task).or(known.copied()).unwrap_or_default() {
         Behaviour::FailsFirstRun(ms) if first_runs.get(image) == Some(&task.id) => {
             Behaviour::CrashesAfter(ms)
         }

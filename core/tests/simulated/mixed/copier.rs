@@ -1,0 +1,172 @@
+//! A model of the loops that copy data: `manager/src/volumes` and `manager/src/scheduled`. They run on the leader, and end
+//! with it. `core/src/data/operations/simulation.rs` follows the data itself through each rename.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::Result;
+use swarmlet_core::backup_schedule::{self, Due, Settings};
+use swarmlet_core::command::Command;
+use swarmlet_core::model::{
+    GoodBackup, Location, Operation, OperationAction as Action, OperationId,
+    OperationPhase as Phase, Timestamp,
+};
+use swarmlet_core::operations::{self, Errand, LEASE, Plan};
+
+use crate::simulation::Simulation;
+
+#[derive(Default)]
+pub(super) struct Copier {
+    /// The operations whose driver lives, and how long each copies while the tasks are stopped.
+    driven: BTreeMap<OperationId, Duration>,
+    /// The same time for scheduled backups.
+    scheduled: Duration,
+    /// The volumes that the running attempt has tried, and their backups unless they were refused.
+    attempt: BTreeMap<String, Option<OperationId>>,
+    /// The volumes of each set at the destination.
+    stored: BTreeSet<(Timestamp, String)>,
+    elections: usize,
+}
+
+impl Copier {
+    pub(super) fn begin(
+        &mut self,
+        simulation: &mut Simulation,
+        plan: Plan,
+        takes: Duration,
+    ) -> Result<OperationId> {
+        self.follow_leader(simulation);
+        let id = OperationId::from_random(simulation.random.next_u128());
+        let operation = plan.operation(id.clone(), Operation::MAX_STOP);
+        simulation.user(Command::BeginOperation(Box::new(operation)))?;
+        self.driven.insert(id.clone(), takes);
+        Ok(id)
+    }
+
+    pub(super) fn schedule(
+        &mut self,
+        simulation: &mut Simulation,
+        interval: Duration,
+        takes: Duration,
+    ) -> Result<()> {
+        let settings = Settings {
+            destination: Some(Location::Path("/backups".to_owned())),
+            interval: Some(interval),
+            keep: None,
+        };
+        let (now, state) = (simulation.time(), &simulation.state);
+        let schedule = backup_schedule::configured(state.backup_schedule(), &settings, now)?;
+        simulation.user(backup_schedule::command(&simulation.state, Some(schedule)))?;
+        self.scheduled = takes;
+        Ok(())
+    }
+
+    pub(super) fn tick(&mut self, simulation: &mut Simulation) {
+        self.follow_leader(simulation);
+        let (now, state) = (simulation.time(), &simulation.state);
+        let mut steps = Vec::new();
+        for operation in state.operations() {
+            let takes = self.driven.get(&operation.id);
+            let action = takes.and_then(|&takes| drive(simulation, operation, takes, now));
+            steps.extend(action.map(|action| operation.step(action)));
+        }
+        let errands = operations::errands(state);
+        for (operation, _, errand) in errands.filter(|(_, node, _)| simulation.is_connected(node)) {
+            let mut step = operation.step(Action::Tidy);
+            if errand == Errand::Install {
+                let identity = |name: &String| (name.clone(), operation.id.to_string());
+                step.action = Action::Succeed;
+                step.identities = operation.volumes.iter().map(identity).collect();
+            }
+            steps.push(step);
+        }
+        for step in steps {
+            // A late decision of the leader may have ended the operation.
+            drop(simulation.user(Command::StepOperation(step)));
+        }
+        self.follow_schedule(simulation, now);
+    }
+
+    fn follow_leader(&mut self, simulation: &Simulation) {
+        if self.elections != simulation.elections {
+            self.elections = simulation.elections;
+            self.driven.clear();
+            self.attempt.clear();
+        }
+    }
+
+    fn follow_schedule(&mut self, simulation: &mut Simulation, now: Timestamp) {
+        let Some(mut schedule) = simulation.state.backup_schedule().cloned() else {
+            return;
+        };
+        let running = schedule
+            .open
+            .filter(|_| !self.attempt.is_empty())
+            .map(Due::Continue);
+        match running.or_else(|| backup_schedule::due(&simulation.state, now)) {
+            None => return,
+            Some(Due::Begin) => schedule.begin(now),
+            Some(Due::Continue(set)) => match self.store(simulation, set) {
+                None => return,
+                Some(true) => schedule.succeed(GoodBackup {
+                    set,
+                    at: now,
+                    bytes: 0,
+                    volumes: 0,
+                }),
+                Some(false) => schedule.fail(set, "a volume is missing", now),
+            },
+        }
+        self.attempt.clear();
+        let record = backup_schedule::command(&simulation.state, Some(schedule));
+        simulation.user(record).unwrap();
+    }
+
+    /// Backs up one marked volume after the other. Returns whether the set is complete, once all were tried.
+    fn store(&mut self, simulation: &mut Simulation, set: Timestamp) -> Option<bool> {
+        let mut is_complete = true;
+        for name in backup_schedule::marked(&simulation.state).into_keys() {
+            let state = &simulation.state;
+            if self.stored.contains(&(set, name.clone())) {
+                continue;
+            }
+            let Some(tried) = self.attempt.get(&name) else {
+                if state.operation_on(&name).is_none() {
+                    let plan = operations::plan_backup(state, &name).ok();
+                    let id =
+                        plan.and_then(|plan| self.begin(simulation, plan, self.scheduled).ok());
+                    self.attempt.insert(name, id);
+                }
+                return None;
+            };
+            match tried
+                .as_ref()
+                .and_then(|id| state.operation(id))
+                .map(|it| it.phase)
+            {
+                Some(Phase::Succeeded) => self.stored.extend([(set, name)]),
+                Some(Phase::Failed) | None => is_complete = false,
+                Some(_) => return None,
+            }
+        }
+        Some(is_complete)
+    }
+}
+
+/// The next step of an operation's driver. It does not notice a lost node, so that the leader must.
+fn drive(
+    simulation: &Simulation,
+    operation: &Operation,
+    takes: Duration,
+    now: Timestamp,
+) -> Option<Action> {
+    let peer = operation.target.as_ref().or(operation.source.as_ref())?;
+    let has_copied = |time| simulation.is_connected(peer) && now.since(operation.since) >= time;
+    match operation.phase {
+        Phase::Preparing if has_copied(takes / 4) => Some(Action::Hold),
+        Phase::Stopped if has_copied(takes) && operation.target.is_none() => Some(Action::Succeed),
+        Phase::Stopped if has_copied(takes) => Some(Action::Install),
+        Phase::Installing | Phase::Succeeded | Phase::Failed => None,
+        _ => (now.since(operation.renewed_at) >= LEASE / 3).then_some(Action::Renew),
+    }
+}

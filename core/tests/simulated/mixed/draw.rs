@@ -1,0 +1,196 @@
+//! Draws a scenario. Each one has only some of the features and faults: with all of them at once, the cluster would
+//! never get far enough for the rare cases.
+
+use swarmlet_core::random::Random;
+
+type Incident = fn(&mut Draw);
+
+/// What may happen besides deployments, and how often.
+const INCIDENTS: [(usize, Incident); 18] = [
+    (1, |it| it.say("retry")),
+    (2, |it| it.say("stack-rollback")),
+    (2, |it| it.say("rollback SERVICE")),
+    (1, |it| it.say("promote web")),
+    (1, |it| it.say("update SERVICE force")),
+    (1, |it| {
+        it.say_one(&["scale web 1|2|4", "load 0|300", "rebalance web"])
+    }),
+    (3, |it| {
+        it.say("one-off SERVICE exit=3s|exit=15s|exit=30s|crash=2s|its-program")
+    }),
+    (3, |it| it.say("backup data|data|files 1s|5s|15s|50s")),
+    (1, |it| {
+        it.say_one(&["backups-every 60s 2s|10s", "file db backup=data"])
+    }),
+    (3, |it| it.say("move data|data|files NODE 1s|5s|15s")),
+    (1, |it| it.say("restore data|files 1s|5s")),
+    (2, Draw::repin),
+    (1, |it| it.say("scale cron 0|0|1")),
+    (2, |it| it.for_a_while("drain", "active")),
+    (2, |it| {
+        it.for_a_while("lose|power-off", "return|return|return|destroy")
+    }),
+    (2, |it| {
+        it.say_one(&["leader-change", "leader-change", "no-leader 3s|20s|70s"])
+    }),
+    (2, |it| it.say("next-decision cut|late 0|1|2|3")),
+    (1, |it| it.say("kill SERVICE")),
+];
+
+const FLAWS: [&str; 4] = [
+    "web:does=errors|web:does=errors|api:does=errors",
+    "web:does=crash=1s|web:step=crash=1s|web:sidecar=crash=1s",
+    "SERVICE:does=crash=0s|SERVICE:does=crash=1s|SERVICE:does=crash=8s",
+    "SERVICE:does=missing|web:does=never-healthy|web:sidecar=missing",
+];
+
+struct Draw {
+    random: Random,
+    text: String,
+    nodes: u64,
+    services: Vec<&'static str>,
+    version: u32,
+    /// The ends of faults that last.
+    repairs: Vec<String>,
+}
+
+pub(super) fn scenario(mut random: Random) -> String {
+    let (seed, nodes) = (random.below(1_000_000), 2 + random.below(3));
+    let mut draw = Draw {
+        random,
+        text: String::new(),
+        nodes,
+        services: Vec::new(),
+        version: 0,
+        repairs: Vec::new(),
+    };
+    draw.say(&format!(
+        "cluster {nodes} seed={seed} |stop-time=1s|stop-time=4s |network"
+    ));
+    draw.files();
+    draw.deploy(10);
+    draw.say("run 3s|25s|35s|35s");
+    let mut incidents: Vec<Incident> = vec![|it| it.deploy(50); 4];
+    for (weight, incident) in INCIDENTS {
+        if draw.chance(55) {
+            incidents.extend(vec![incident; weight]);
+        }
+    }
+    for _ in 0..8 + draw.random.below(16) {
+        draw.pick(&incidents)(&mut draw);
+        if draw.chance(80) {
+            draw.say("run 1s|2s|3s|4s|6s|9s|14s|30s");
+        }
+        if !draw.repairs.is_empty() && draw.chance(35) {
+            let repair = draw.repairs.remove(0);
+            draw.say(&repair);
+        }
+    }
+    draw.text
+}
+
+impl Draw {
+    fn files(&mut self) {
+        self.server(
+            85,
+            "db",
+            "volume=data:/data |image=db|image=db |port=5432:5432 |backup=data |on=n1",
+        );
+        self.file(35, "migrate", "mode=replicated-job restart=none does=exit=2s|does=exit=9s |after=db:healthy |volume=data:/data");
+        let shape = self.pick(&[
+            "replicas=2|replicas=3 canary=25%|canary=50%|blue-green bake=6s|bake=20s |||manual ||volume=files:/files",
+            "replicas=1|replicas=2 canary=25%|blue-green bake=6s|bake=20s |||autoscale",
+            "replicas=2|replicas=3|mode=global |order=start-first",
+            "volume=files:/files |backup=files",
+        ]);
+        let parts = "|step=exit=1s|step=exit=9s |||step=exit=2s |sidecar=healthy";
+        self.server(
+            100,
+            "web",
+            &format!("port=80:80 {shape} {parts} |after=db:healthy after=migrate:completed"),
+        );
+        self.server(75, "worker", "|after=web:started|after=web:healthy |replicas=2 ||volume=files:/files |||sidecar=healthy |||step=exit=12s");
+        self.server(
+            30,
+            "api",
+            "port=81:80 replicas=2 canary=25%|blue-green bake=20s |volume=data:/data",
+        );
+        let runs = "does=exit=3s|does=exit=25s|does=exit=25s|does=exit=70s ||queue ||skip-missed |||time-limit=40s";
+        self.file(
+            65,
+            "cron",
+            &format!("every-minute {runs} |after=web:started |volume=data:/data"),
+        );
+    }
+
+    fn server(&mut self, percent: u64, name: &'static str, options: &str) {
+        let update =
+            "|monitor=2s|monitor=2s deadline=20s|deadline=40s |action=rollback |||parallelism=0";
+        self.file(percent, name, &format!("{options} {update}"));
+    }
+
+    fn file(&mut self, percent: u64, name: &'static str, options: &str) {
+        if self.chance(percent) {
+            self.services.push(name);
+            self.say(&format!("file {name} {options}"));
+        }
+    }
+
+    fn deploy(&mut self, flawed_percent: u64) {
+        self.version += 1;
+        let flaw = if self.chance(flawed_percent) {
+            self.pick(&FLAWS)
+        } else {
+            ""
+        };
+        self.say(&format!(
+            "deploy app:{} {flaw} |||rollback-on-failure",
+            self.version
+        ));
+    }
+
+    /// Ties the database to a node. Its data may follow.
+    fn repin(&mut self) {
+        let node = self.node();
+        self.say(&format!("file db on={node}"));
+        self.say(&format!("update db on={node}"));
+        self.repairs.push(format!("move data {node} 2s"));
+    }
+
+    fn for_a_while(&mut self, fault: &str, repair: &str) {
+        let node = self.node();
+        self.say(&format!("{fault} {node}"));
+        self.repairs.push(format!("{repair} {node}"));
+    }
+
+    fn say_one(&mut self, patterns: &[&str]) {
+        let pattern = self.pick(patterns);
+        self.say(pattern);
+    }
+
+    /// Adds a line. Each word is a choice, `a|b`, which may be empty. `SERVICE` and `NODE` stand for any.
+    fn say(&mut self, pattern: &str) {
+        let mut words = Vec::new();
+        for choices in pattern.split(' ') {
+            let word = self.pick(&Vec::from_iter(choices.split('|')));
+            let mut word = word.replace("NODE", &self.node());
+            if word.contains("SERVICE") {
+                word = word.replace("SERVICE", self.pick(&self.services.clone()));
+            }
+            words.extend((!word.is_empty()).then_some(word));
+        }
+        self.text += &(words.join(" ") + "\n");
+    }
+
+    fn node(&mut self) -> String {
+        format!("n{}", 1 + self.random.below(self.nodes))
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.random.below(choices.len() as u64) as usize]
+    }
+
+    fn chance(&mut self, percent: u64) -> bool {
+        self.random.below(100) < percent
+    }
+}

@@ -1,0 +1,133 @@
+//! The end of every scenario: once faults stop, everything in progress ends, and a sound deployment repairs the rest.
+
+use std::time::Duration;
+
+use swarmlet_core::command::Command;
+use swarmlet_core::model::{DeploymentState, Promotion, Service, TaskId};
+use swarmlet_core::state::State;
+use swarmlet_core::{backup_schedule, invariants};
+
+use super::{Breach, Player, ticks};
+use crate::deployments::STACK;
+
+/// Longer than the default progress deadlines of an update and of its rollback, and a back-off.
+const ENDS_WITHIN: Duration = Duration::from_secs(1800);
+
+const ENDS: &str = "every deployment, release and hold ends once faults stop";
+const REPAIRS: &str = "a sound deployment succeeds once faults stop";
+
+impl Player {
+    pub(super) fn end(&mut self) {
+        self.stop_faults();
+        if let Err(breach) = self.wait(ENDS, in_progress).and_then(|()| self.repair()) {
+            self.note(breach);
+        }
+    }
+
+    fn stop_faults(&mut self) {
+        self.simulation.disturbance = None;
+        self.simulation.cpu.clear();
+        for node in self.simulation.state.clone().nodes() {
+            self.say(&format!("return {}", node.description.hostname));
+            self.say(&format!("active {}", node.description.hostname));
+        }
+        let off = backup_schedule::command(&self.simulation.state, None);
+        self.simulation.user(off).unwrap();
+        self.say("run 2s");
+    }
+
+    fn repair(&mut self) -> Result<(), Breach> {
+        let state = self.simulation.state.clone();
+        for volume in state.volumes().filter(|it| state.node(&it.node).is_none()) {
+            let name = volume.name.clone();
+            self.simulation
+                .user(Command::RemoveVolume { name })
+                .unwrap();
+        }
+        self.stack.unpin();
+        if !self.say("deploy app:last") {
+            // Its own kind, so that shrinking does not turn another breach into this one.
+            return Err(Breach::new(
+                "the file is valid",
+                "its deployment is refused".to_owned(),
+            ));
+        }
+        self.wait(ENDS, in_progress)?;
+        if let Some(failure) = &self.simulation.state.history(STACK).pop().unwrap().failure {
+            return Err(Breach::new(REPAIRS, failure.reason.clone()));
+        }
+        for job in state.services().filter(|job| job.spec.is_triggered()) {
+            // Its runs may follow each other without a gap.
+            self.say(&format!("scale {} 0", job.spec.name));
+        }
+        self.wait(REPAIRS, |state| {
+            invariants::check_converged(state).err().map(|it| it.0)
+        })
+    }
+
+    fn wait(
+        &mut self,
+        promise: &'static str,
+        left: fn(&State) -> Option<String>,
+    ) -> Result<(), Breach> {
+        for _ in 0..ticks(ENDS_WITHIN) {
+            if left(&self.simulation.state).is_none() {
+                break;
+            }
+            self.attend();
+            self.tick();
+        }
+        left(&self.simulation.state).map_or(Ok(()), |text| Err(Breach::new(promise, text)))
+    }
+
+    /// Does what only a user can do: confirms manual releases, and ends the commands of `run`.
+    fn attend(&mut self) {
+        let state = &self.simulation.state;
+        let is_offered = |it: &&Service| {
+            it.undecided_release().is_some() && it.spec.release.promote() == Promotion::Manual
+        };
+        let offered = state
+            .services()
+            .find(is_offered)
+            .map(|it| it.spec.name.clone());
+        let runs = state
+            .tasks()
+            .filter(|task| task.is_live() && task.spec.needs_client());
+        for id in runs.map(|task| task.id.clone()).collect::<Vec<TaskId>>() {
+            self.simulation.fail(&id, "the client has gone");
+        }
+        if let Some(name) = offered {
+            // It is refused until the new tasks are ready.
+            drop(self.line(&["promote", &name]));
+        }
+    }
+}
+
+/// Something that must end by itself. An update that waits for a service that has failed needs the next deployment.
+fn in_progress(state: &State) -> Option<String> {
+    if let Some(one) = state
+        .operations()
+        .find(|one| one.is_active() || !one.is_tidy)
+    {
+        return Some(format!(
+            "the {} of {} is in phase {:?}",
+            one.kind,
+            one.subject(),
+            one.phase
+        ));
+    }
+    let goes_on = |it: &&Service| {
+        (it.is_updating() && !it.waiting) || it.removing || it.spec.task.needs_client()
+    };
+    if let Some(service) = state.services().find(goes_on) {
+        let message = service.update_status.as_ref().map(|status| &status.message);
+        return Some(format!(
+            "service {} is not at rest: {message:?}",
+            service.spec.name
+        ));
+    }
+    let latest = state.history(STACK).pop()?;
+    let is_open = latest.state == DeploymentState::Running
+        || (latest.state == DeploymentState::Failed && latest.rolls_back);
+    is_open.then(|| format!("deployment {} has not ended", latest.number))
+}

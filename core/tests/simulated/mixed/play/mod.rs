@@ -1,0 +1,245 @@
+//! Plays a scenario, stops all faults, and waits for everything to end.
+//!
+//! ```text
+//! cluster NODES [seed=N] [stop-time=SECONDSs] [network]    the first line; the nodes are n1, n2, …
+//! file SERVICE [OPTION …]                                  edits the Compose file: see options.rs
+//! deploy IMAGE [SERVICE:OPTION …] [rollback-on-failure]    these options last for one deployment
+//! retry · stack-rollback · run SECONDSs · load PERCENT
+//! update SERVICE OPTION · scale SERVICE N · rollback|promote|rebalance|kill SERVICE
+//! one-off SERVICE BEHAVIOUR|its-program                    `swarmlet run`
+//! backup|restore VOLUME SECONDSs · move VOLUME NODE SECONDSs · backups-every SECONDSs SECONDSs
+//!                                                          the last time is that of the copy
+//! drain|active|lose|power-off|return|destroy NODE          the containers of a lost node keep running
+//! leader-change · no-leader SECONDSs · next-decision cut|late N
+//! ```
+//!
+//! A line that is refused has no effect, so any part of a scenario is a scenario.
+
+mod ending;
+
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use swarmlet_core::model::NodeId;
+use swarmlet_core::operations::{plan_backup, plan_move, plan_restore};
+
+use super::copier::Copier;
+use super::pairs::Met;
+use super::promises::{self, Breach, Promises};
+use super::stack::{self, Stack};
+use super::traffic;
+use crate::disturbed::{Disturbance, Kind};
+use crate::objects;
+use crate::options::seconds;
+use crate::scenarios::change_node;
+use crate::simulation::Simulation;
+
+/// Scenarios last for minutes, because schedules have no shorter unit.
+const TICK: Duration = Duration::from_millis(500);
+
+/// Whether lines, refusals and events are printed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trace {
+    On,
+    Off,
+}
+
+pub(super) struct Played {
+    /// The first of each kind.
+    pub(super) breaches: Vec<Breach>,
+    pub(super) met: Met,
+}
+
+struct Player {
+    simulation: Simulation,
+    stack: Stack,
+    copier: Copier,
+    promises: Promises,
+    met: Met,
+}
+
+pub(super) fn play(scenario: &str, trace: Trace) -> Played {
+    let lines = scenario.lines().map(str::trim);
+    let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut player = Player {
+        simulation: cluster(lines.next().unwrap()),
+        stack: Stack::default(),
+        copier: Copier::default(),
+        promises: Promises::new(),
+        met: Met::default(),
+    };
+    player.simulation.is_traced = trace == Trace::On;
+    let panicked = catch(trace, || {
+        for line in lines {
+            player.say(line);
+        }
+        player.end();
+    });
+    if let Some(text) = panicked {
+        player.note(Breach::new("the state is consistent", text));
+    }
+    Played {
+        breaches: player.promises.breaches,
+        met: player.met,
+    }
+}
+
+impl Player {
+    /// Returns whether the line was accepted.
+    fn say(&mut self, line: &str) -> bool {
+        self.simulation.trace(format_args!("> {line}"));
+        let result = self.line(&Vec::from_iter(line.split_whitespace()));
+        if let Err(refusal) = &result {
+            self.simulation.trace(format_args!("refused: {refusal}"));
+        }
+        self.promises.look(&mut self.simulation, &self.stack);
+        result.is_ok()
+    }
+
+    fn line(&mut self, words: &[&str]) -> Result<()> {
+        let simulation = &mut self.simulation;
+        match *words {
+            ["file", name, ref options @ ..] => self.stack.edit(name, options),
+            ["deploy", ref words @ ..] => self.stack.deploy(simulation, words)?,
+            ["retry"] => self.stack.retry(simulation)?,
+            ["stack-rollback"] => stack::roll_back(simulation)?,
+            ["run", time] => (0..ticks(seconds(time))).for_each(|_| self.tick()),
+            ["load", percent] => traffic::load(simulation, percent.parse().unwrap()),
+            ["backup", volume, time] => {
+                let plan = plan_backup(&simulation.state, volume)?;
+                self.copier.begin(simulation, plan, seconds(time))?;
+            }
+            ["restore", volume, time] => {
+                let plan = plan_restore(&simulation.state, volume, None)?;
+                self.copier.begin(simulation, plan, seconds(time))?;
+            }
+            ["move", volume, node, time] => {
+                self.move_volume(volume, &node_id(node), seconds(time))?
+            }
+            ["backups-every", interval, time] => {
+                self.copier
+                    .schedule(simulation, seconds(interval), seconds(time))?
+            }
+            ["leader-change"] => simulation.change_leader(),
+            ["no-leader", time] => {
+                for _ in 0..ticks(seconds(time)) {
+                    simulation.run_without_leader(TICK);
+                    self.promises.look(simulation, &self.stack);
+                }
+            }
+            ["next-decision", how, number] => {
+                let (decision, number) = (simulation.decisions.len() + 1, number.parse().unwrap());
+                let kind = match how {
+                    "cut" => Kind::LeaderDies { taken: number },
+                    _ => Kind::Late { proposals: number },
+                };
+                simulation.disturbance = Some(Disturbance { decision, kind });
+            }
+            [
+                word @ ("drain" | "active" | "lose" | "power-off" | "return" | "destroy"),
+                node,
+            ] => {
+                change_host(simulation, &node_id(node), word)?;
+            }
+            [word, name, ref words @ ..] => self.stack.command(simulation, name, (word, words))?,
+            _ => panic!("what is {words:?}?"),
+        }
+        Ok(())
+    }
+
+    fn move_volume(&mut self, volume: &str, node: &NodeId, takes: Duration) -> Result<()> {
+        let state = &self.simulation.state;
+        let target = state.node(node).context("no such node")?;
+        let plan = plan_move(state, volume, target);
+        if let Err(refusal) = &plan
+            && let Some(breach) = promises::refused_move(state, volume, target, refusal)
+        {
+            self.note(breach);
+        }
+        self.copier
+            .begin(&mut self.simulation, plan?.context("it is there")?, takes)?;
+        Ok(())
+    }
+
+    fn tick(&mut self) {
+        traffic::request(&mut self.simulation);
+        self.simulation.tick();
+        self.promises.look(&mut self.simulation, &self.stack);
+        self.met.look(&self.simulation);
+        self.copier.tick(&mut self.simulation);
+    }
+
+    fn note(&mut self, breach: Breach) {
+        self.promises.note(&self.simulation, breach);
+    }
+}
+
+fn cluster(line: &str) -> Simulation {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
+    let node = |number: u8| {
+        let mut node = objects::node(&format!("n{number}"), number, 4, 8 << 30);
+        node.description.relay_port = value("network").map_or(0, |_| 2379);
+        node
+    };
+    let mut simulation = Simulation::new(
+        value("seed=").map_or(1, |seed| seed.parse().unwrap()),
+        node(1),
+    );
+    (2..=words[1].parse().unwrap()).for_each(|number| simulation.join(node(number)));
+    simulation.tick = TICK;
+    for agent in simulation.agents.values_mut() {
+        agent.stop_time = value("stop-time=").map_or(Duration::ZERO, seconds);
+    }
+    simulation
+}
+
+fn change_host(simulation: &mut Simulation, id: &NodeId, word: &str) -> Result<()> {
+    ensure!(
+        word != "destroy" || simulation.agents.len() > 1,
+        "it is the last node"
+    );
+    let agent = simulation.agents.get_mut(id).context("no such node")?;
+    match word {
+        "power-off" => agent.power_off(simulation.now),
+        "destroy" => drop(change_node(simulation, id, ("forget", &[])).unwrap()),
+        _ => drop(change_node(simulation, id, (word, &[]))?),
+    }
+    Ok(())
+}
+
+fn node_id(name: &str) -> NodeId {
+    NodeId::from_random(name.strip_prefix('n').unwrap().parse().unwrap())
+}
+
+fn ticks(time: Duration) -> u128 {
+    time.as_millis() / TICK.as_millis()
+}
+
+/// Returns the first line of a panic. It is printed only in a trace, because shrinking repeats it a hundred times.
+fn catch(trace: Trace, work: impl FnOnce()) -> Option<String> {
+    thread_local!(static IS_QUIET: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            if !IS_QUIET.get() {
+                print(panic);
+            }
+        }));
+    });
+    IS_QUIET.set(trace == Trace::Off);
+    let result = panic::catch_unwind(AssertUnwindSafe(work));
+    IS_QUIET.set(false);
+    let panic = result.err()?;
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or(panic.downcast_ref::<&str>().copied());
+    Some(
+        text.and_then(|text| text.lines().next())
+            .unwrap_or("a panic")
+            .to_owned(),
+    )
+}

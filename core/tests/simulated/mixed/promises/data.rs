@@ -1,0 +1,203 @@
+//! Promises about volumes, and about what operations and rollbacks leave alone.
+
+use swarmlet_core::model::{
+    Availability, Node, OneOff, OperationPhase, Service, Task, TaskSpec, TaskState, UpdateState,
+};
+use swarmlet_core::operations::Refused;
+use swarmlet_core::state::State;
+
+use super::{Breach, Known, Sight, Watch};
+use crate::deployments::STACK;
+
+/// Containers write only where the data is, not while it is copied, and not next to a second instance of their program.
+pub(super) struct OneWriter;
+
+impl Watch for OneWriter {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let state = sight.state;
+        // Nothing can fence a host that no node reaches.
+        let is_given_up = |task: &Task| {
+            state
+                .task(&task.id)
+                .is_none_or(|it| it.status.state == TaskState::Orphaned)
+        };
+        let containers = sight.simulation.containers();
+        let up = containers.filter(|(task, it)| {
+            matches!(it, TaskState::Starting | TaskState::Running) && !is_given_up(task)
+        });
+        let writers: Vec<(&Task, String)> = up
+            .flat_map(|(task, _)| task.volumes().into_iter().map(move |name| (task, name)))
+            .collect();
+        for (task, name) in &writers {
+            let is_rival = |(other, its): &&(&Task, String)| {
+                its == name && other.id != task.id && excludes(state, task, other)
+            };
+            let wrong = if state.volume(name).map(|it| &it.node) != task.node.as_ref() {
+                "on another node than its data".to_owned()
+            } else if let Some(copy) = state
+                .operation_on(name)
+                .filter(|it| it.phase >= OperationPhase::Stopped)
+            {
+                format!("during its {}", copy.kind)
+            } else if let Some((other, _)) = writers.iter().find(is_rival) {
+                format!("together with {}", other.name())
+            } else {
+                continue;
+            };
+            breaches.push(Breach::new(
+                "one writer",
+                format!("{} writes to volume {name} {wrong}", task.name()),
+            ));
+        }
+    }
+}
+
+/// Services that share a volume, and the versions of a release, write together because the user has asked for it.
+fn excludes(state: &State, task: &Task, other: &Task) -> bool {
+    let is = |task: &Task, kind: &str| {
+        task.spec.containers[0]
+            .labels
+            .get(OneOff::LABEL)
+            .is_some_and(|it| it == kind)
+    };
+    let has_release = |it: &Service| it.spec.release.percent().is_some();
+    let is_same = (&task.service, task.slot) == (&other.service, other.slot);
+    (is_same && !state.service(&task.service).is_some_and(has_release))
+        || (is(task, OneOff::SOLE_RUN) && !is(other, OneOff::RUN))
+}
+
+/// A hold stops all servers of its volumes at once. One that is forgotten keeps the others down.
+pub(super) struct HoldsStopTasks;
+
+impl Watch for HoldsStopTasks {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let state = sight.state;
+        let is_kept = |task: &&Task| {
+            task.is_member()
+                && state
+                    .service(&task.service)
+                    .is_some_and(|it| !it.spec.mode.is_job())
+        };
+        for hold in state
+            .operations()
+            .filter(|it| it.phase == OperationPhase::Stopping && sight.is_long_after(it.since))
+        {
+            let text = |task: &Task| {
+                format!(
+                    "the {} of {} waits for {}",
+                    hold.kind,
+                    hold.subject(),
+                    task.name()
+                )
+            };
+            let kept = state.users_of(hold).filter(is_kept);
+            breaches.extend(kept.map(|task| Breach::new("a hold stops its tasks", text(task))));
+        }
+    }
+}
+
+/// No scenario removes a mark for backups, and only `deploy` and `scale` may resume a job.
+pub(super) struct SettingsStay;
+
+impl Watch for SettingsStay {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let mut deployments = sight.state.deployments();
+        let stack_went_back = deployments
+            .any(|it| it.restores.is_some() && sight.before.deployment(&it.id).is_none());
+        for new in sight.state.services() {
+            let Some(old) = sight
+                .before
+                .service(&new.id)
+                .filter(|old| old.version != new.version)
+            else {
+                continue;
+            };
+            let name = &new.spec.name;
+            if new.spec.backup_marks().count() < old.spec.backup_marks().count() {
+                let mut status = new.update_status.iter();
+                let went_back = status.any(|it| {
+                    matches!(
+                        it.state,
+                        UpdateState::RollbackStarted | UpdateState::RollbackCompleted
+                    )
+                });
+                let breach = Breach::new(
+                    "a marked volume stays marked",
+                    format!("{name} has lost its mark"),
+                );
+                breaches.push(
+                    breach.known_if(stack_went_back || went_back, Known::RollbackEndsBackups),
+                );
+            }
+            if stack_went_back && old.spec.is_suspended() && !new.spec.is_suspended() {
+                let breach = Breach::new(
+                    "a paused job stays paused",
+                    format!("{name} is scheduled again"),
+                );
+                breaches.push(breach.known_if(true, Known::RollbackResumesJob));
+            }
+        }
+    }
+}
+
+/// No deployment gives the wait for an operation as the reason of its failure.
+pub(super) struct HoldsDoNotCount;
+
+impl Watch for HoldsDoNotCount {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let latest = sight.state.history(STACK).pop();
+        let Some(reason) = latest
+            .and_then(|it| it.failure.as_ref())
+            .map(|it| &it.reason)
+        else {
+            return;
+        };
+        if reason.contains("waits for the ") && reason.contains(" of volume") {
+            let breach = Breach::new("a hold fails no deployment", reason.clone());
+            breaches.push(breach.known_if(true, Known::HoldFailsDeployment));
+        }
+    }
+}
+
+/// A move is refused only if one of its nodes is unavailable, or a constraint is in the way. Nodes have room for all tasks.
+pub(in crate::mixed) fn refused_move(
+    state: &State,
+    volume: &str,
+    target: &Node,
+    refusal: &Refused,
+) -> Option<Breach> {
+    let source = state.node(&state.volume(volume)?.node)?;
+    let is_elsewhere = |spec: &TaskSpec| {
+        let mut constraints = spec.placement.constraints.iter();
+        constraints.any(|it| !it.to_string().ends_with(&target.description.hostname))
+    };
+    let is_user = |task: &&Task| {
+        task.is_live() && task.is_member() && task.volumes().iter().any(|it| it == volume)
+    };
+    let successor = |task: &Task| {
+        let mut slot = state.tasks_in(&task.service, task.slot).filter(is_user);
+        slot.find(|other| !is_elsewhere(&other.spec))
+            .map(|other| other.id.clone())
+    };
+    let pinned: Vec<&Task> = state
+        .tasks()
+        .filter(is_user)
+        .filter(|task| is_elsewhere(&task.spec))
+        .collect();
+    let mut services = state
+        .services()
+        .filter(|it| it.shared_volumes().iter().any(|name| name == volume));
+    let is_possible = source.is_ready()
+        && target.is_ready()
+        && target.spec.availability == Availability::Active
+        && !services.any(|service| is_elsewhere(&service.spec.task))
+        && pinned.iter().all(|task| successor(task).is_some());
+    let sorts_first = pinned
+        .iter()
+        .any(|task| successor(task).is_some_and(|id| task.id < id));
+    let breach = Breach::new(
+        "a volume can move to a node that can run its services",
+        refusal.to_string(),
+    );
+    is_possible.then(|| breach.known_if(sorts_first, Known::MoveDependsOnTaskIds))
+}

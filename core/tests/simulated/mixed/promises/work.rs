@@ -1,0 +1,217 @@
+//! Promises about work that has an end: jobs, steps and the commands of `run`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarmlet_core::model::{
+    Availability, DeploymentState, JobOutcome, NodeState, ServiceId, Task, TaskId, TaskState,
+    Timestamp, Version,
+};
+
+use super::{Breach, Known, Sight, Watch, image, step_of};
+
+/// All schedules are `* * * * *`, so the due times come from arithmetic.
+const MINUTE_MS: u64 = 60_000;
+
+/// No due time has two runs. It has one, unless the job was busy or paused, or there was no leader.
+#[derive(Default)]
+pub(super) struct DueTimes {
+    /// The number of the run for each due time.
+    runs: BTreeMap<(ServiceId, Timestamp), u64>,
+    /// When each job was last unable to start a run.
+    excused: BTreeMap<ServiceId, Timestamp>,
+}
+
+impl Watch for DueTimes {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for job in sight
+            .state
+            .services()
+            .filter(|it| it.spec.is_triggered() && !it.removing)
+        {
+            let mut breach = |text: String| {
+                breaches.push(Breach::new(
+                    "one run for each due time",
+                    format!("{} {text}", job.spec.name),
+                ))
+            };
+            for (due, run) in job
+                .runs
+                .history
+                .iter()
+                .filter_map(|run| Some((run.due?, run)))
+            {
+                if *self.runs.entry((job.id.clone(), due)).or_insert(run.number) != run.number {
+                    breach(format!("has two runs for {due}"));
+                }
+                if !due.0.is_multiple_of(MINUTE_MS) || run.started_at < due {
+                    breach(format!("ran at {} for {due}", run.started_at));
+                }
+            }
+            let excused = self.excused.entry(job.id.clone()).or_insert(sight.now);
+            // A run that has ended since the last look may have been active at the due time.
+            let both = [Some(job), sight.before.service(&job.id)];
+            if both
+                .into_iter()
+                .flatten()
+                .any(|it| it.runs.active().is_some() || it.spec.is_suspended())
+            {
+                *excused = sight.now;
+            }
+            let due = Timestamp(sight.now.0 / MINUTE_MS * MINUTE_MS);
+            if sight.is_long_after(due)
+                && *excused < due
+                && !self.runs.contains_key(&(job.id.clone(), due))
+            {
+                breach(format!("has no run for {due}"));
+            }
+        }
+    }
+}
+
+const WHOLE: &str = "no success for work that was cut short";
+
+/// A run of a job.
+type Work = (ServiceId, Version);
+
+/// Work succeeds only if a container has done all of it. It is begun again only if its node was lost or drained, as the
+/// manual says.
+#[derive(Default)]
+pub(super) struct WholeWork {
+    /// Why the leader has stopped each task.
+    causes: BTreeMap<TaskId, Cause>,
+    /// Work whose container was stopped halfway, on a node that could have kept it.
+    cut: BTreeSet<(Work, Cause)>,
+    done: BTreeSet<Work>,
+    /// The same by the job's name and image.
+    done_images: BTreeSet<(String, String)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Node,
+    Hold,
+    /// The job was removed or scaled to zero.
+    User,
+    Other,
+}
+
+impl Watch for WholeWork {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for task in sight.state.tasks().filter(|task| !task.is_member()) {
+            if !self.causes.contains_key(&task.id) {
+                self.causes.insert(task.id.clone(), cause(sight, task));
+            }
+        }
+        for &(task, former, present) in &sight.changes {
+            match (former, present) {
+                (TaskState::Running, TaskState::Shutdown) => {
+                    breaches.extend(self.stopped(sight, task))
+                }
+                (_, TaskState::Complete) => self.completed(sight, task, breaches),
+                _ => {}
+            }
+        }
+        if sight.state.version() != sight.before.version() {
+            self.check_claims(sight, breaches);
+        }
+    }
+}
+
+impl WholeWork {
+    fn stopped(&mut self, sight: &Sight<'_>, task: &Task) -> Option<Breach> {
+        let cause = *self
+            .causes
+            .get(&task.id)
+            .filter(|it| matches!(it, Cause::Hold | Cause::Other))?;
+        self.cut
+            .insert(((task.service.clone(), task.spec_version), cause));
+        // Without an error, the client has only the exit code, which is 0 if the command handles the signal.
+        let is_silent =
+            task.spec.needs_client() && sight.state.task(&task.id)?.status.error.is_none();
+        let breach = Breach::new(
+            WHOLE,
+            format!("{} is stopped without an error", task.name()),
+        );
+        is_silent.then(|| breach.known_if(cause == Cause::Hold, Known::HoldStopsRun))
+    }
+
+    fn completed(&mut self, sight: &Sight<'_>, task: &Task, breaches: &mut Vec<Breach>) {
+        let work = (task.service.clone(), task.spec_version);
+        for (_, cause) in self.cut.iter().filter(|(cut, _)| *cut == work) {
+            let known = step_of(sight.state, task)
+                .map_or(Known::HoldRepeatsJob, |_| Known::HoldRepeatsStep);
+            let breach = Breach::new(
+                WHOLE,
+                format!(
+                    "{} was stopped halfway, began again, and succeeds",
+                    task.name()
+                ),
+            );
+            breaches.push(breach.known_if(*cause == Cause::Hold, known));
+        }
+        self.done.insert(work);
+        self.done_images
+            .insert((task.service_name.clone(), image(task).to_owned()));
+    }
+
+    fn check_claims(&self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for job in sight.state.services() {
+            for run in job
+                .runs
+                .history
+                .iter()
+                .filter(|run| run.outcome == JobOutcome::Succeeded)
+            {
+                if !self.done.contains(&(job.id.clone(), run.version)) {
+                    breaches.push(Breach::new(
+                        WHOLE,
+                        format!("{}: {run}, but no container completed", job.spec.name),
+                    ));
+                }
+            }
+        }
+        // A record of a stack that runs well has no user, and says nothing about its jobs.
+        let deployments = sight.state.deployments();
+        for one in
+            deployments.filter(|it| it.state == DeploymentState::Succeeded && !it.user.is_empty())
+        {
+            for job in one
+                .services
+                .iter()
+                .filter(|it| it.mode.is_job() && !it.is_triggered())
+            {
+                if !self
+                    .done_images
+                    .contains(&(job.name.clone(), job.task.containers[0].image.clone()))
+                {
+                    breaches.push(Breach::new(
+                        WHOLE,
+                        format!("deployment {} succeeded without {}", one.number, job.name),
+                    ));
+                }
+            }
+        }
+    }
+}
+
+/// The decision may have been made in the state before.
+fn cause(sight: &Sight<'_>, task: &Task) -> Cause {
+    let causes = [sight.before, sight.state].map(|state| {
+        let node = task.node.as_ref().and_then(|id| state.node(id));
+        if node.is_none_or(|it| {
+            it.status.state == NodeState::Down || it.spec.availability == Availability::Drain
+        }) {
+            Cause::Node
+        } else if state.hold_of(task).is_some() {
+            Cause::Hold
+        } else if state
+            .service(&task.service)
+            .is_none_or(|it| it.removing || it.spec.is_suspended())
+        {
+            Cause::User
+        } else {
+            Cause::Other
+        }
+    });
+    causes[0].min(causes[1])
+}

@@ -1,0 +1,183 @@
+//! The user's Compose file, and the commands for the stack and its services. Any of them may be refused.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, ensure};
+use swarmlet_core::command::Command;
+use swarmlet_core::model::{NAMESPACE_LABEL, OneOffCommand, ServiceSpec};
+use swarmlet_core::{deployment, one_off, rebalance, release};
+
+use crate::deployments::{STACK, changes, start};
+use crate::simulation::Simulation;
+use crate::{objects, options};
+
+#[derive(Default)]
+pub(super) struct Stack {
+    /// The services, each with its options.
+    file: Vec<(String, Vec<String>)>,
+    /// The words of the last `deploy`.
+    last: Vec<String>,
+    /// What that deployment asked for, before the cluster normalized it.
+    pub(super) asked: Vec<ServiceSpec>,
+    /// The services that the user has updated since.
+    pub(super) updated: BTreeSet<String>,
+}
+
+impl Stack {
+    /// Adds a service to the file, or options to a service.
+    pub(super) fn edit(&mut self, name: &str, options: &[&str]) {
+        let options = options.iter().map(|&option| option.to_owned());
+        match self.file.iter_mut().find(|(known, _)| known == name) {
+            Some((_, known)) => known.extend(options),
+            None if self.last.is_empty() => self.file.push((name.to_owned(), options.collect())),
+            None => {}
+        }
+    }
+
+    /// Removes the constraints, because the data may be elsewhere by now.
+    pub(super) fn unpin(&mut self) {
+        for (_, options) in &mut self.file {
+            options.retain(|option| !option.starts_with("on="));
+        }
+    }
+
+    pub(super) fn deploy(&mut self, simulation: &mut Simulation, words: &[&str]) -> Result<()> {
+        self.last = words.iter().map(|&word| word.to_owned()).collect();
+        self.retry(simulation)
+    }
+
+    pub(super) fn retry(&mut self, simulation: &mut Simulation) -> Result<()> {
+        let (image, words) = self.last.split_first().context("nothing was deployed")?;
+        ensure!(!self.file.is_empty(), "the file is empty");
+        let mut asked = Vec::new();
+        for (name, options) in &self.file {
+            let mut spec = objects::spec(name);
+            spec.labels
+                .insert(NAMESPACE_LABEL.to_owned(), STACK.to_owned());
+            spec.task.containers[0].image.clone_from(image);
+            let flaws = words
+                .iter()
+                .filter_map(|word| word.strip_prefix(name)?.strip_prefix(':'));
+            for option in options.iter().map(String::as_str).chain(flaws) {
+                options::set(simulation, &mut spec, option);
+            }
+            spec.depends_on
+                .retain(|it| self.file.iter().any(|(name, _)| *name == it.service));
+            asked.push(spec);
+        }
+        let specs = asked
+            .iter()
+            .cloned()
+            .map(admitted)
+            .collect::<Result<Vec<_>>>()?;
+        let changes = changes(simulation, specs);
+        let rolls_back = words.iter().any(|word| word == "rollback-on-failure");
+        start(simulation, changes, |new| new.rolls_back = rolls_back)?;
+        self.asked = asked;
+        self.updated.clear();
+        Ok(())
+    }
+
+    /// A command for one service.
+    pub(super) fn command(
+        &mut self,
+        simulation: &mut Simulation,
+        name: &str,
+        command: (&str, &[&str]),
+    ) -> Result<()> {
+        let service = simulation
+            .state
+            .service_named(name)
+            .context("no such service")?
+            .clone();
+        let mut spec = service.spec.clone();
+        match command {
+            ("update", [option]) => {
+                options::set(simulation, &mut spec, option);
+                let spec = admitted(spec)?;
+                simulation.update(name, |edited| *edited = spec)?;
+                self.updated.insert(name.to_owned());
+            }
+            ("scale", [replicas]) => {
+                ensure!(!spec.mode.is_global(), "it is global");
+                options::set(simulation, &mut spec, &format!("replicas={replicas}"));
+                let spec = admitted(spec)?;
+                ensure!(spec != service.spec, "it has that number");
+                simulation.update(name, |edited| *edited = spec)?;
+            }
+            ("rollback", []) => drop(simulation.roll_back(name)?),
+            ("rebalance", []) => {
+                let (start, _) =
+                    rebalance::start(&simulation.state, &service.id).context("it is even")?;
+                simulation.user(start)?;
+            }
+            ("promote", []) => {
+                let (counted, leader_for) = (simulation.counted.clone(), simulation.leader_for());
+                let (heard, now) = (
+                    release::Heard {
+                        counted,
+                        leader_for,
+                    },
+                    simulation.time(),
+                );
+                let step = release::promote(&simulation.state, &service, &heard, now)?;
+                simulation.user(step.context("it is promoted")?)?;
+            }
+            ("one-off", &[does]) => {
+                let (id, mut command) = (simulation.service_id(), OneOffCommand::default());
+                command
+                    .args
+                    .extend((does != "its-program").then(|| does.to_owned()));
+                let spec = one_off::run(
+                    &simulation.state,
+                    &service,
+                    &id,
+                    &command,
+                    Default::default(),
+                )?;
+                simulation.user(Command::CreateService {
+                    id,
+                    spec: Box::new(spec),
+                })?;
+            }
+            ("kill", []) => {
+                let task = simulation
+                    .state
+                    .tasks_of(&service.id)
+                    .find(|task| task.is_healthy());
+                let id = task.context("no task runs")?.id.clone();
+                simulation.fail(&id, "task: non-zero exit (137)");
+            }
+            _ => panic!("what is {command:?}?"),
+        }
+        Ok(())
+    }
+
+    pub(super) fn spec(&self, name: &str) -> Option<&ServiceSpec> {
+        self.asked.iter().find(|spec| spec.name == name)
+    }
+
+    /// Whether a service depends on another one, directly or not.
+    pub(super) fn depends(&self, name: &str, other: &str) -> bool {
+        let mut all = self
+            .spec(name)
+            .into_iter()
+            .flat_map(|spec| &spec.depends_on);
+        all.any(|it| it.service == other || self.depends(&it.service, other))
+    }
+}
+
+pub(super) fn roll_back(simulation: &mut Simulation) -> Result<()> {
+    let target = deployment::target(&simulation.state, STACK, None)?;
+    let changes = deployment::rollback(&simulation.state, target, &mut simulation.random);
+    let number = target.number;
+    Ok(start(simulation, changes, |new| {
+        new.restores = Some(number)
+    })?)
+}
+
+fn admitted(mut spec: ServiceSpec) -> Result<ServiceSpec> {
+    spec.normalize();
+    spec.validate()?;
+    Ok(spec)
+}

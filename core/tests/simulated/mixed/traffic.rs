@@ -1,0 +1,53 @@
+//! Clients: what balancers count for releases, and the CPU that tasks use.
+
+use swarmlet_core::autoscale::CpuUse;
+use swarmlet_core::model::{ReleaseCounts, Served, TaskId};
+use swarmlet_core::release::Counted;
+use swarmlet_core::state::State;
+
+use crate::agent::Behaviour;
+use crate::simulation::Simulation;
+
+/// Sends a hundred requests to each service that has a release, by the shares of the routing table.
+pub(super) fn request(simulation: &mut Simulation) {
+    let before = std::mem::take(&mut simulation.counted);
+    for split in &simulation.table.splits {
+        let share = u64::from(split.percent);
+        let mut counts = ReleaseCounts {
+            new: served(&simulation.state, &split.new, share),
+            old: served(&simulation.state, &split.old, 100 - share),
+        };
+        let (service, round) = (split.service.clone(), split.round);
+        if let Some(earlier) = before
+            .iter()
+            .find(|it| it.service == service && it.round == round)
+        {
+            counts.add(&earlier.counts);
+        }
+        simulation.counted.push(Counted {
+            service,
+            round,
+            counts,
+        });
+    }
+}
+
+/// From now on, the tasks that run use this much of a processor.
+pub(super) fn load(simulation: &mut Simulation, percent: u64) {
+    let used = CpuUse {
+        nano_cpus: percent * 10_000_000,
+        age: simulation.elapsed(),
+    };
+    let tasks = simulation.state.tasks();
+    simulation.cpu = tasks.map(|task| (task.id.clone(), used)).collect();
+}
+
+fn served(state: &State, tasks: &[TaskId], requests: u64) -> Served {
+    let mut tasks = tasks.iter().filter_map(|id| state.task(id));
+    let serving = tasks.find(|task| task.is_healthy());
+    serving.map_or_else(Served::default, |task| Served {
+        requests,
+        errors: requests * u64::from(Behaviour::of(task) == Some(Behaviour::AnswersErrors)),
+        ..Served::default()
+    })
+}
