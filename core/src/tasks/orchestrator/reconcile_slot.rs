@@ -7,7 +7,7 @@ use super::slot::{self, Slot};
 use super::updater::{Phase, Rollout};
 use super::{OUTDATED, Pass, ports, reap, restart};
 use crate::command::Command;
-use crate::model::{NodeId, Service, Task, TaskState};
+use crate::model::{NodeId, Service, Task, TaskState, UpdateOrder};
 use crate::notices;
 use crate::restart_policy::is_over;
 
@@ -174,6 +174,8 @@ fn swap(
         Phase::Active => {
             if rollout.stop.contains(&number) {
                 pass.stop(old, OUTDATED);
+            } else if is_second_writer(service, old, new) {
+                pass.stop(new, "the task that it replaces has not stopped yet");
             }
             if rollout.promote.contains(&number) {
                 start(pass, new);
@@ -184,6 +186,18 @@ fn swap(
         Phase::Idle if takes_over => pass.stop(old, OUTDATED),
         Phase::Idle => pass.stop(new, "the update is paused"),
     }
+}
+
+/// Whether a new task is about to start on the data of an old one that must stop first. It was told to start while the old
+/// task had to leave its node, and that node is back. The update creates another task when it reaches the slot.
+fn is_second_writer(service: &Service, old: &Task, new: &Task) -> bool {
+    let config = service.update_config();
+    config.order() == UpdateOrder::StopFirst
+        && config.bounds(service.spec.mode, 1).is_none()
+        && new.desired == TaskState::Running
+        && new.status.state < TaskState::Starting
+        && old.node.is_some()
+        && new.data_written_with(old).is_some()
 }
 
 /// The slot needs a new task.

@@ -234,3 +234,27 @@ fn a_task_stays_with_the_directory_that_it_writes_to() {
     world.settle();
     assert!(world.members().iter().any(|task| task.node != first));
 }
+
+#[test]
+fn a_node_that_returns_during_an_update_gets_no_second_writer() {
+    let mut world = World::new(1);
+    let mut db = spec("db", 2);
+    db.task.containers[0].mounts = vec![volume("data-{{.Task.Slot}}")];
+    world.create(1, db);
+    world.settle();
+    world.run_all();
+    world.pass(Duration::from_secs(3600));
+    // The update keeps the task of the other slot until this one has proved itself.
+    world.report(&world.members()[0].id, TaskState::Failed);
+    world.settle();
+    world.run_all();
+    world.update(1, |spec| spec.task.force_update += 1);
+    for availability in [Availability::Drain, Availability::Active] {
+        world.availability(1, availability);
+        world.settle();
+    }
+    let mut writers = world.members();
+    writers.retain(|task| task.desired == TaskState::Running);
+    assert_eq!(writers.len(), 2, "{:#?}", world.lines());
+    assert_ne!(writers[0].slot, writers[1].slot);
+}
