@@ -9,7 +9,6 @@
 //! - `acme`: orders the certificates of published names
 //! - `roles`, `notices` and `aws`: replace managers and hosts that go away
 //! - `notifier`: posts failures to the user's URL
-//! - `autoscaler`: changes the number of tasks with their load
 //! - `cluster_backup`, `cluster_restore` and `returning`: back up the state, and restore it with its volumes
 //! - `control`: the API of the command line
 //! - `logs`: collects container logs from the agents, which show `tickets`
@@ -28,7 +27,6 @@
 
 mod access;
 mod acme;
-mod autoscaler;
 mod aws;
 mod builds;
 mod bulk;

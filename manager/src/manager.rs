@@ -64,7 +64,7 @@ use crate::request::CA_LIMIT_BYTES;
 use crate::returning::{Failures, Fetcher};
 use crate::scheduled::{self, ScheduleService};
 use crate::volumes::Volumes;
-use crate::{acme, autoscaler, aws, consistency, evacuation, revocation, roles};
+use crate::{acme, aws, consistency, evacuation, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
 const MAX_REPORT_BYTES: usize = 16 << 20;
@@ -243,7 +243,6 @@ impl Manager {
         let mut tasks = JoinSet::new();
         tasks.spawn(consistency::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(acme::run(raft.clone(), volatile.clone(), stop()));
-        tasks.spawn(autoscaler::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(notifier::run(raft.clone(), stop()));
         tasks.spawn(aws::run(raft.clone(), stop()));
         tasks.spawn(leader::run(raft.clone(), volatile, features, stop()));
