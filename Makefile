@@ -154,7 +154,7 @@ test-fast: ## Units, properties and scenarios: for every change.
 	$(TEST) --no-run --lib --bin swarmlet $(SCENARIO_TESTS:%=--test %)
 	+$(TOGETHER) test-runner test-units test-scenarios
 
-# One part after the other: the tests of damaged logs keep both processors busy, and managers then lose their leader.
+# One part after the other: the tests of Raft keep both processors busy, and managers then lose their leader.
 test-loopback: ## Managers, balancers and clusters of daemons, on loopback.
 	$(TEST) --no-run --lib $(CRATE_TESTS:%=--test %)
 	$(call stages,test-raft test-daemons test-crates)

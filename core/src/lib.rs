@@ -35,6 +35,7 @@ pub mod apply;
 pub mod changed;
 pub mod command;
 mod data;
+pub mod decision;
 pub mod invariants;
 pub mod model;
 pub mod moment;
@@ -58,7 +59,7 @@ pub use data::{
 pub use nodes::{clock, diagnosis, divergence, leader, liveness, notices, recovery, rejoin, seats};
 pub use observe::{condition, events, exec, logs, notifications};
 pub use rollout::{admission, defaults, deployment, difference, edit, plan, release, verdict};
-pub use round::{decision, next_deadline};
+pub use round::next_deadline;
 use tasks::removal;
 pub use tasks::{
     autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy, scheduler,

@@ -185,10 +185,16 @@ impl Cluster {
         Output::of(&mut self.command(node, args))
     }
 
-    /// Runs a command that must succeed.
+    /// Runs a command that must succeed. A new service is watched for 1 s instead of 5 s, unless the command names a
+    /// time. [`run`](Self::run) keeps the default.
     #[track_caller]
     pub(crate) fn ok(&self, node: usize, args: &[&str]) -> Output {
-        let output = self.run(node, args);
+        let mut args = args.to_vec();
+        let names_a_time = args.iter().any(|arg| arg.starts_with("--update-monitor"));
+        if args.starts_with(&["service", "create"]) && !names_a_time {
+            args.insert(2, "--update-monitor=1s");
+        }
+        let output = self.run(node, &args);
         assert_eq!(output.code, Some(0), "{args:?}: {output:?}");
         output
     }

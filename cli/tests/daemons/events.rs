@@ -33,7 +33,7 @@ fn create(cluster: &Cluster, name: &str) {
 
 /// A client of the second manager follows. That manager restarts, and then the leader dies.
 #[test]
-fn a_client_sees_each_event_once_whichever_manager_answers() {
+fn slow_a_client_sees_each_event_once_whichever_manager_answers() {
     let cluster = Cluster::new(3);
     cluster.init(0);
     cluster.join(1, "manager");

@@ -99,7 +99,7 @@ fn a_validation_is_requested_once_and_outlasts_its_leader() {
 }
 
 #[test]
-fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
+fn slow_a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
     let site = Site::new(1, "worker");
     let usual = std::mem::replace(&mut site.server.lock().lifetime, Duration::from_secs(18));
     site.ok("service create --detach --name=shop -p PORT:80,tls=shop.example whoami");
@@ -127,7 +127,7 @@ fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
 }
 
 #[test]
-fn an_authority_can_ask_for_a_renewal_and_its_failures_cost_no_certificate() {
+fn slow_an_authority_can_ask_for_a_renewal_and_its_failures_cost_no_certificate() {
     let site = Site::new(2, "worker");
     // Without the advice, the renewal would come after this test's deadline.
     let usual = std::mem::replace(&mut site.server.lock().lifetime, Duration::from_secs(80));

@@ -139,7 +139,7 @@ impl Store {
 }
 
 #[test]
-fn an_image_outlives_interruptions_damage_and_lost_holders() {
+fn slow_an_image_outlives_interruptions_damage_and_lost_holders() {
     let store = Store::new();
     let [config, old_config] = [1, 2].map(|seed| Content::noise(seed, 500));
     let layer = Content::noise(3, 8 * MIB);

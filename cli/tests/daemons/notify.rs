@@ -151,7 +151,7 @@ fn the_url_is_set_tested_and_removed_and_never_shown() {
 }
 
 #[test]
-fn each_failure_is_told_once_although_the_receiver_and_the_leader_fail() {
+fn slow_each_failure_is_told_once_although_the_receiver_and_the_leader_fail() {
     let (cluster, receiver) = (Cluster::new(3), Receiver::start());
     cluster.init(0);
     cluster.join(1, "manager");

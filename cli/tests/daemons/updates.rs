@@ -249,7 +249,7 @@ fn a_bad_image_pauses_and_a_rollback_restores() {
 /// The next leader's clock is twenty minutes ahead or behind. By that clock the update would have
 /// made no progress for too long, or its next task would have to wait.
 #[test]
-fn an_update_goes_on_within_seconds_under_a_leader_with_another_clock() {
+fn slow_an_update_goes_on_within_seconds_under_a_leader_with_another_clock() {
     let cluster = Cluster::new(3);
     cluster.init(0);
     for (node, ahead_ms) in [(1, "1200000"), (2, "-1200000")] {

@@ -23,7 +23,6 @@
 //! | [`certificates::due`], [`notifications`](crate::notifications), [`notices::terminated`] | the authority, the user's URL, EC2 |
 
 mod deadline;
-pub mod decision;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +31,7 @@ use std::time::Duration;
 
 use crate::autoscale::{Autoscaler, CpuUse};
 use crate::command::Command;
+use crate::decision::Decision;
 use crate::drain::{Acks, NodeAck};
 use crate::model::{NodeId, TaskId, Timestamp, Version};
 use crate::release::Counted;
@@ -43,7 +43,6 @@ use crate::{
 };
 
 pub use deadline::next_deadline;
-use decision::Decision;
 
 /// How long a new leader waits for the reports of agents before it judges deployments. A task may have ended while there
 /// was no leader.

@@ -6,7 +6,7 @@
 //!       └───── lines ────────┘  └────────── PublishLogs, with a ticket ─────────┘
 //! ```
 //!
-//! Any manager can answer from its own applied state, so logs can be read without a leader. The manager requests the
+//! Any manager can answer from its own applied state, but agents keep their sessions only with a leader. The manager requests the
 //! logs from the agents ([`asking`]). Each agent opens its own connection and shows its ticket
 //! ([`tickets`](crate::tickets)). [`reader`] merges the lines by time. Nothing is read ahead of the client: at most one
 //! message per node waits here.

@@ -272,11 +272,11 @@ impl Simulation {
     }
 }
 
-#[test]
-fn no_row_is_lost_and_the_task_always_returns() {
+/// Plays some seeds, and returns how their operations ended.
+fn play(seeds: u64) -> BTreeSet<String> {
     let first = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap_or(0));
     let mut seen = BTreeSet::new();
-    for seed in (0..60).map(|number: u64| number.wrapping_add(first)) {
+    for seed in (0..seeds).map(|number: u64| number.wrapping_add(first)) {
         println!("seed {seed}");
         let mut simulation = Simulation::new(seed);
         (0..600).for_each(|_| simulation.tick());
@@ -297,7 +297,17 @@ fn no_row_is_lost_and_the_task_always_returns() {
         assert!(hosts.all(|host| host.staging.is_empty()), "data is left");
         seen.append(&mut simulation.seen);
     }
-    // Each kind of operation has succeeded, and has failed in each of its phases.
+    seen
+}
+
+#[test]
+fn no_row_is_lost_and_the_task_always_returns() {
+    assert!(!play(8).is_empty());
+}
+
+#[test]
+fn slow_each_operation_succeeds_and_fails_in_each_phase_without_a_loss() {
+    let seen = play(60);
     let mut expected = vec!["backup Stopped Succeed".to_owned()];
     for kind in ["backup", "restore", "move"] {
         let phases = ["Preparing", "Stopping", "Stopped"];

@@ -229,7 +229,7 @@ impl Year {
 }
 
 #[test]
-fn a_year_with_elections_and_clock_jumps_has_exactly_the_expected_runs() {
+fn slow_a_year_with_elections_and_clock_jumps_has_exactly_the_expected_runs() {
     let mut year = Year::new(33);
     for day in 0..365 {
         // Gaps end at a quarter past the hour, so that none of their due times is on time.

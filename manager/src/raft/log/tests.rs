@@ -142,20 +142,20 @@ fn flip_every_byte(log: &Log, bytes: &[u8]) {
 }
 
 #[tokio::test]
-async fn no_flipped_byte_of_a_log_that_was_closed_loses_anything_in_silence() {
+async fn slow_no_flipped_byte_of_a_log_that_was_closed_loses_anything_in_silence() {
     let (log, store) = Log::fill().await;
     drop(store);
     flip_every_byte(&log, &log.disk.bytes());
 }
 
 #[tokio::test]
-async fn no_flipped_byte_of_a_log_that_was_killed_loses_anything_in_silence() {
+async fn slow_no_flipped_byte_of_a_log_that_was_killed_loses_anything_in_silence() {
     let (log, _open) = Log::fill().await;
     flip_every_byte(&log, &log.disk.bytes());
 }
 
 #[tokio::test]
-async fn no_cut_of_a_log_loses_anything_in_silence() {
+async fn slow_no_cut_of_a_log_loses_anything_in_silence() {
     let (log, store) = Log::fill().await;
     let killed = log.disk.bytes();
     drop(store);

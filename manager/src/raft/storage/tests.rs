@@ -202,7 +202,7 @@ fn positions(path: &Path, all_up_to: usize, count: usize) -> Vec<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_flipped_bit_in_the_log_loses_anything_in_silence() {
+async fn slow_no_flipped_bit_in_the_log_loses_anything_in_silence() {
     let [clean, killed] = filled().await;
     for dir in [clean, killed] {
         let (mut intact, mut refused) = (0, 0);

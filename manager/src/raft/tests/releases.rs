@@ -264,7 +264,7 @@ fn an_upgrade_replaces_no_task_and_runs_no_step_or_job() {
     }
 }
 
-/// A leader that has led for a while decides nothing, except about the nodes that it has not heard.
+/// A leader that has led for a while decides nothing, except about the schema and the nodes that it has not heard.
 #[track_caller]
 fn check_idle(state: &State) {
     let heard = Heard {
@@ -272,6 +272,11 @@ fn check_idle(state: &State) {
         ..Heard::default()
     };
     let mut decisions = Rounds::default().decide(state, heard, state.time(), 1);
-    decisions.retain(|one| !matches!(one.command, Command::ReportProblems { .. }));
+    decisions.retain(|one| {
+        !matches!(
+            one.command,
+            Command::ReportProblems { .. } | Command::RaiseSchema { .. }
+        )
+    });
     assert!(decisions.is_empty(), "{decisions:?}");
 }

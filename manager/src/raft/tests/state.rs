@@ -59,7 +59,7 @@ async fn a_leader_is_rebuilt_only_after_another_manager_leads() {
 
 /// A faulty program soon makes the same difference again.
 #[tokio::test(start_paused = true)]
-async fn a_manager_is_rebuilt_once_an_hour_at_most() {
+async fn slow_a_manager_is_rebuilt_once_an_hour_at_most() {
     let cluster = Cluster::in_memory(3, 10_000, 1).await;
     let leader = cluster.leader().await;
     let faulty = (1..=3).find(|id| *id != leader).unwrap();
