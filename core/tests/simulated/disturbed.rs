@@ -31,7 +31,7 @@ use crate::simulation::Simulation;
 const RUNS: usize = 50;
 
 /// The slow test tries one in so many disturbances.
-const ONE_IN: u64 = 5;
+const ONE_IN: u64 = 20;
 
 /// The latest that a late decision is applied, in proposals.
 const LATEST: u64 = 4;

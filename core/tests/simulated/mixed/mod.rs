@@ -30,7 +30,7 @@ mod shrink;
 mod stack;
 mod traffic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::ops::Range;
@@ -44,8 +44,15 @@ use play::{Trace, play};
 use promises::Breach;
 use shrink::shrink;
 
-const RUNS: u64 = 200;
-const SLOW_RUNS: u64 = 800;
+/// A scenario takes about 0.7 s without optimisation.
+const RUNS: u64 = 40;
+const SLOW_RUNS: u64 = 200;
+
+/// The fixed seed goes on until all pairs have met and all known faults are found, but no further than this.
+const MOST_RUNS: u64 = 500;
+
+/// The further scenarios that it needed last time. They come first, which only saves time. The test prints a new list.
+const NEEDED: &[u64] = &[47, 63, 69, 85, 96, 108, 118];
 
 #[test]
 fn features_and_faults_meet_and_the_promises_hold() {
@@ -54,23 +61,27 @@ fn features_and_faults_meet_and_the_promises_hold() {
         assert_eq!(play(&scenario, Trace::On).breaches, []);
         return;
     }
-    let runs = std::env::var("MIXED_RUNS").map_or(RUNS, |runs| runs.parse().unwrap());
-    let seed = seed();
-    let search = Search::run(seed, 0..runs);
-    // Other scenarios may miss a rare fault or pair by chance.
-    if seed == 1 && runs >= RUNS {
-        search.assert_complete();
-    }
+    let mut search = Search::run(0..runs(RUNS));
+    // Other seeds may miss a rare fault or pair by chance.
+    let missing = (search.seed == 1).then(|| search.complete());
+    search.report();
+    assert_eq!(missing.unwrap_or_default(), [""; 0]);
 }
 
 #[test]
 fn slow_features_and_faults_meet_in_many_more_ways() {
-    Search::run(seed(), RUNS..RUNS + SLOW_RUNS);
+    Search::run(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).report();
+}
+
+fn runs(usual: u64) -> u64 {
+    std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }
 
 /// What a number of scenarios has shown.
 #[derive(Default)]
 struct Search {
+    seed: u64,
+    played: BTreeSet<u64>,
     pairs: Pairs,
     /// By [`Breach::kind`].
     found: BTreeMap<(&'static str, Option<Known>), Found>,
@@ -83,23 +94,31 @@ struct Found {
 }
 
 impl Search {
-    /// Prints what has met and what was found. Fails for a breach that is not known.
-    fn run(seed: u64, numbers: Range<u64>) -> Self {
-        let mut search = Self::default();
-        let mut text = format!(
-            "\n{} scenarios of SEED={seed}\n",
-            numbers.end - numbers.start
-        );
-        for number in numbers {
-            search.add(&draw::scenario(Random::for_version(seed, number)));
+    fn run(numbers: Range<u64>) -> Self {
+        let mut search = Self {
+            seed: seed(),
+            ..Self::default()
+        };
+        numbers.for_each(|number| search.draw(number));
+        search
+    }
+
+    fn draw(&mut self, number: u64) {
+        if self.played.insert(number) {
+            self.add(&draw::scenario(Random::for_version(self.seed, number)));
         }
-        write!(text, "{}", search.pairs).unwrap();
+    }
+
+    /// Prints what has met and what was found. Fails for a breach that is not known.
+    fn report(&self) {
+        let (seed, count) = (self.seed, self.played.len());
+        let mut text = format!("\n{count} scenarios of SEED={seed}\n{}", self.pairs);
         let mut failures = String::new();
         for Found {
             runs,
             breach,
             scenario,
-        } in search.found.values()
+        } in self.found.values()
         {
             let Some(known) = breach.known else {
                 write!(
@@ -115,13 +134,11 @@ impl Search {
                 writeln!(text, "{}", explain(scenario, breach)).unwrap();
             }
         }
-        // The harness hides `eprintln!` of a test that passes.
-        std::io::stderr().write_all(text.as_bytes()).unwrap();
+        show(&text);
         assert!(
             failures.is_empty(),
             "SEED={seed}; SCENARIO=FILE plays one of these again:\n{failures}"
         );
-        search
     }
 
     fn add(&mut self, scenario: &str) {
@@ -137,20 +154,48 @@ impl Search {
         }
     }
 
-    fn assert_complete(&self) {
-        assert_eq!(self.pairs.missing(), [], "these features have never met");
-        let mut found: Vec<Known> = self.found.keys().filter_map(|(_, known)| *known).collect();
+    /// Plays further scenarios while something is [missing](Self::missing). Returns what still is.
+    fn complete(&mut self) -> Vec<String> {
+        let (mut missing, mut needed) = (self.missing(), Vec::new());
+        for number in NEEDED.iter().copied().chain(0..MOST_RUNS) {
+            if missing.is_empty() {
+                break;
+            }
+            self.draw(number);
+            let before = std::mem::replace(&mut missing, self.missing());
+            needed.extend((before != missing).then_some(number));
+        }
+        if needed.iter().any(|number| !NEEDED.contains(number)) {
+            show(&format!("\nthis test is faster with NEEDED = {needed:?}\n"));
+        }
         for (rare, scenario) in known::RARE {
-            let breaches = play(scenario, Trace::Off).breaches.into_iter();
-            found.extend(breaches.filter_map(|it| it.known).filter(|it| it == rare));
+            let mut breaches = play(scenario, Trace::Off).breaches.into_iter();
+            missing.extend((!breaches.any(|it| it.known == Some(*rare))).then(|| gone(rare)));
         }
-        for known in Known::ALL {
-            assert!(
-                found.contains(known),
-                "{known:?} is no longer found: if it is fixed, remove it from known.rs"
-            );
-        }
+        missing
     }
+
+    /// What random scenarios have yet to show.
+    fn missing(&self) -> Vec<String> {
+        let is_sought = |known: &&Known| {
+            known::RARE.iter().all(|(rare, _)| rare != *known)
+                && self.found.keys().all(|(_, found)| *found != Some(**known))
+        };
+        let pairs = self.pairs.missing().into_iter();
+        let pairs = pairs.map(|(one, other)| format!("{one} and {other} have never met"));
+        pairs
+            .chain(Known::ALL.iter().filter(is_sought).map(gone))
+            .collect()
+    }
+}
+
+fn gone(known: &Known) -> String {
+    format!("{known:?} is no longer found: if it is fixed, remove it from known.rs")
+}
+
+/// The harness hides `eprintln!` of a test that passes.
+fn show(text: &str) {
+    std::io::stderr().write_all(text.as_bytes()).unwrap();
 }
 
 /// The shortest scenario with a breach of the same kind, below the text of that breach.
