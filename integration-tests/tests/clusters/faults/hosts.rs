@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::ensure;
-use swarmlet_integration_tests::wait_until;
+use swarmlet_integration_tests::{alone, wait_until};
 
 use super::probe::{load_at, no_errors, watch, within};
 use crate::cluster::{Cluster, LATER, at};
@@ -23,6 +23,7 @@ const RECOVERY: Duration = Duration::from_secs(30);
 /// Behaviour checks 2 and 3 of Docker Swarm.
 #[test]
 fn tasks_of_a_lost_host_run_elsewhere_within_10_s() {
+    let _alone = alone().unwrap();
     let cluster = Cluster::serving(1, 6).unwrap();
     for round in 0..ROUNDS {
         let lost = &cluster.hosts[1 + round % 2];
