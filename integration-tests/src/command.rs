@@ -127,11 +127,11 @@ mod tests {
     fn run_shell(script: &str, limit: Duration) -> Result<Output> {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
-        run(
-            command,
-            &std::env::temp_dir().join("swarmlet-command-test"),
-            limit,
-        )
+        let name = format!(
+            "swarmlet-command-test-{}",
+            rustix::process::getuid().as_raw()
+        );
+        run(command, &std::env::temp_dir().join(name), limit)
     }
 
     #[test]

@@ -17,8 +17,9 @@ async fn a_link_outlives_a_reader_that_pauses() {
     assert!(written.is_err(), "{written:?}");
 }
 
+/// Some kernels let only root attach a filter to a TCP socket.
 #[tokio::test]
-async fn a_link_ends_if_its_bytes_are_not_acknowledged() {
+async fn as_root_a_link_ends_if_its_bytes_are_not_acknowledged() {
     let (mut near, far) = pair(SHORT).await;
     // The instruction `ret 0` drops each packet.
     let drop_all = [SockFilter::new(0x06, 0, 0, 0)];

@@ -251,7 +251,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        if matches!(name, "tests" | "testing") || name.ends_with("_tests") {
+        if matches!(name, "tests" | "testing" | "simulation") || name.ends_with("_tests") {
             continue;
         }
         match path.is_dir() {
