@@ -191,7 +191,8 @@ impl Cluster {
     pub(crate) fn ok(&self, node: usize, args: &[&str]) -> Output {
         let mut args = args.to_vec();
         let names_a_time = args.iter().any(|arg| arg.starts_with("--update-monitor"));
-        if args.starts_with(&["service", "create"]) && !names_a_time {
+        let of_a_job = |arg: &&str| arg.ends_with("-job") || arg.starts_with("--schedule");
+        if args.starts_with(&["service", "create"]) && !names_a_time && !args.iter().any(of_a_job) {
             args.insert(2, "--update-monitor=1s");
         }
         let output = self.run(node, &args);

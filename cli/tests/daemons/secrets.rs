@@ -169,10 +169,8 @@ fn files_are_managed_as_in_docker() {
         &missing,
         "Error: secret key not found: create it with swarmlet secret create key FILE",
     );
-    cluster.ok(
-        0,
-        &["service", "create", "--name=s", "--config=app", "whoami"],
-    );
+    let create = "service create --name=s --config=app /bin/sleep 600";
+    cluster.ok(0, &Vec::from_iter(create.split(' ')));
     let refused = cluster.fails(0, 1, &["config", "rm", "app"]);
     assert!(
         refused.contains("config app is in use by service s: "),

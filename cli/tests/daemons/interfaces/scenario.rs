@@ -77,7 +77,7 @@ pub(super) fn record(program: &Path, lists: &mut Lists) -> Vec<String> {
 impl<'a> Stage<'a> {
     fn new(program: &'a Path) -> Self {
         let ports = [
-            "$PLAIN", "$FULL", "$HTTPS", "$UDP", "$ROUTE", "$ALONE", "$PAGE",
+            "$PLAIN", "$FULL", "$HTTPS", "$UDP", "$ROUTE", "$ALONE", "$PAGE", "$OWN",
         ];
         let stage = Self {
             program,
@@ -114,7 +114,10 @@ impl<'a> Stage<'a> {
 
     /// A command line, which may begin with variables. It sees neither the user's files nor the machine's engine.
     fn command(&self, line: &str) -> Command {
-        let (line, folder) = (self.fill(line), self.folder.path());
+        // Without a published port, whoami listens on port 80, which needs root. Recorded steps cannot change.
+        let with_port = "--name everywhere --env PORT=$OWN";
+        let line = line.replace("--name everywhere", with_port);
+        let (line, folder) = (self.fill(&line), self.folder.path());
         let mut words = line.split(' ').peekable();
         let mut command = self.cluster.command_of(self.program, 0, &[]);
         command
