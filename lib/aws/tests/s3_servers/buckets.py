@@ -16,7 +16,7 @@ import boto3
 from moto import settings
 from moto.server import ThreadedMotoServer
 
-POLICY = Path(__file__).parents[3] / "docs/aws/backup-policy.json"
+POLICY = Path(__file__).parents[4] / "docs/aws/backup-policy.json"
 kind, url = sys.argv[1:]
 
 

@@ -133,7 +133,7 @@ fn prepare(kind: &str, url: &str) -> (Process, Store) {
         .stdout(Stdio::piped());
     let started = command.spawn();
     let mut script =
-        Process(started.expect("moto is missing: run integration-tests/install-prerequisites"));
+        Process(started.expect("moto is missing: run integration-tests/install-prerequisites long"));
     let mut line = String::new();
     BufReader::new(script.0.stdout.as_mut().unwrap())
         .read_line(&mut line)
