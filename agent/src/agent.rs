@@ -8,7 +8,7 @@
 //!                          Router ──tables──> TableSink
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -289,6 +289,7 @@ impl Agent {
             farewell: farewell.clone(),
             reader: LenientReader::default(),
             expulsion: Expulsion::default(),
+            logged: BTreeMap::new(),
         };
         let mut parts = JoinSet::new();
         parts.spawn(worker.with_files(files).run(stop.clone()));

@@ -18,6 +18,7 @@ mod rewind;
 mod serve;
 mod volumes;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,6 +106,8 @@ pub(crate) struct Session {
     /// Decodes leniently, because the manager may run another version.
     pub(crate) reader: LenientReader,
     pub(crate) expulsion: Expulsion,
+    /// The last logged error of each manager, since the last session.
+    pub(crate) logged: BTreeMap<SocketAddr, String>,
 }
 
 impl Session {
@@ -196,13 +199,18 @@ impl Session {
         if let SessionError::Status(status) = ended {
             self.membership.refused(status);
         }
-        let error = Some(format!("{manager}: {}", chain(ended)));
-        let error = error.as_deref();
+        let error = format!("{manager}: {}", chain(ended));
+        if self.connected.borrow().manager.is_some() {
+            self.logged.clear();
+        }
+        // Managers that stay unreachable would fill the log.
+        if self.logged.insert(manager, error.clone()).as_ref() != Some(&error) {
+            tracing::warn!(error, "no session with a manager");
+        }
+        let error = Some(error.as_str());
         self.connected.send_if_modified(|connection| {
             let news = connection.manager.is_some() || connection.error.as_deref() != error;
             if news {
-                // Each reason is logged once. Managers that stay unreachable would fill the log.
-                tracing::warn!(error, "no session with a manager");
                 connection.manager = None;
                 connection.error = error.map(str::to_owned);
             }

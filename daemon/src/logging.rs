@@ -1,9 +1,12 @@
 //! Logging of long-running processes: to stderr, with level `info` and above unless `SWARMLET_LOG`
 //! sets another filter (`debug`, `info,swarmlet_manager=debug`…).
 
+mod repeats;
+
 use std::fmt;
 use std::io::IsTerminal;
 use std::path::PathBuf;
+use std::time::Duration;
 
 // `EnvFilter` could also select by the fields of spans, but needs a regular expression engine.
 use tracing_subscriber::field::RecordFields;
@@ -14,11 +17,14 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use swarmlet_core::model::printable;
 
+use self::repeats::RepeatLimit;
 use crate::log_file::LogFile;
 
 const VARIABLE: &str = "SWARMLET_LOG";
 /// openraft logs each step of an election as `info`. The manager itself logs the relevant ones.
 const DEFAULT: &str = "info,openraft=warn";
+/// Applies only with the default filter: a user who sets another one gets every entry.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// Starts logging. Call this once, before the first thread starts. `file` is the file that standard
 /// error already uses, if the process was started in the background.
@@ -26,7 +32,10 @@ pub fn start(file: Option<PathBuf>) {
     let given = std::env::var(VARIABLE).unwrap_or_default();
     let filter = filter(&given);
     let invalid = filter.as_ref().err().map(ToString::to_string);
-    let registry = tracing_subscriber::registry().with(filter.unwrap_or_else(|_| default()));
+    let is_default = given.is_empty() || invalid.is_some();
+    let registry = tracing_subscriber::registry()
+        .with(is_default.then(|| RepeatLimit::new(REPEAT_AFTER)))
+        .with(filter.unwrap_or_else(|_| default()));
     let format = tracing_subscriber::fmt::layer()
         .fmt_fields(OneLine)
         .with_ansi(std::io::stderr().is_terminal());

@@ -91,7 +91,10 @@ impl Session {
             end = self.talk(&mut inbound, sessions) => end,
         };
         let reason = end.as_ref().err().map(Status::message);
-        tracing::info!(node = %self.node, reason, "session ended");
+        // Without a leader no session starts, and each agent tries again every second.
+        if reason != Some(crate::status::NO_LEADER) {
+            tracing::info!(node = %self.node, reason, "session ended");
+        }
         if let Err(status) = end {
             // This fails if the agent has disconnected or reads nothing. Then it cannot be told.
             let _ = self.outbound.try_send(Err(status));
