@@ -89,8 +89,9 @@ impl Volumes {
         driven.installed().await?;
         let summary = format!(
             "Moved {what} from {from} to {to}, held for {}. The old data stays on {from}, and is not used again: \
-             `swarmlet volume rm --node {from} NAME` deletes it.",
-            seconds(began.elapsed())
+             `swarmlet volume rm --node {from} {}` deletes it.",
+            seconds(began.elapsed()),
+            operation.volumes.join(" ")
         );
         Ok(VolumeDone { summary, services })
     }
