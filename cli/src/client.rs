@@ -26,6 +26,7 @@ use swarmlet_proto::v1::logs_client::LogsClient;
 use swarmlet_proto::v1::notifications_client::NotificationsClient;
 use swarmlet_proto::v1::releases_client::ReleasesClient;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -355,12 +356,13 @@ pub(crate) async fn call_within<T>(
 ) -> Result<T, ClientError> {
     match tokio::time::timeout(deadline, request).await {
         Ok(Ok(response)) => {
-            if response.metadata().contains_key(STALE_KEY) {
-                STALE_SEEN.store(true, Ordering::Relaxed);
-            }
+            note_stale(response.metadata());
             Ok(response.into_inner())
         }
-        Ok(Err(status)) => Err(status_error(&status)),
+        Ok(Err(status)) => {
+            note_stale(status.metadata());
+            Err(status_error(&status))
+        }
         Err(_) => Err(ClientError::Deadline(deadline)),
     }
 }
@@ -385,9 +387,18 @@ pub(crate) async fn repeat<T>(
     }
 }
 
-/// Warns, after a command has printed its output, that the output may be out of date.
+fn note_stale(metadata: &MetadataMap) {
+    STALE_SEEN.fetch_or(metadata.contains_key(STALE_KEY), Ordering::Relaxed);
+}
+
+/// Whether a manager has answered this command without a leader.
+pub(crate) fn has_seen_stale() -> bool {
+    STALE_SEEN.load(Ordering::Relaxed)
+}
+
+/// Warns that the output or the error of a command may be out of date.
 pub(crate) fn warn_of_stale() {
-    if STALE_SEEN.load(Ordering::Relaxed) {
+    if has_seen_stale() {
         eprintln!(
             "WARNING: the swarm does not have a leader; the output shows the last state known to \
              this manager and may be stale"

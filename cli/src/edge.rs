@@ -16,7 +16,7 @@ use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, ClusterCommand, ClusterRestoreArgs, Command, with_examples};
-use crate::client::warn_of_stale;
+use crate::client::{ClientError, warn_of_stale};
 use crate::commands::stack::name::Prefer;
 use crate::progress::Failed;
 use crate::remote::{SocketFrom, Target};
@@ -43,6 +43,10 @@ pub(crate) fn main() -> ExitCode {
             code
         }
         Err(error) => {
+            // An object that a stale state lacks may exist. A refusal for lack of a leader needs no warning.
+            if !matches!(error.downcast_ref(), Some(ClientError::Unavailable(_))) {
+                warn_of_stale();
+            }
             match error.downcast_ref::<swarmlet_compose::Errors>() {
                 Some(mistakes) => mistakes.0.iter().for_each(|one| eprintln!("Error: {one}")),
                 None => eprintln!("Error: {}", one_line(&error)),

@@ -333,7 +333,7 @@ fn unnamed(address: SocketAddr) -> Place {
     Place {
         // A random identifier, used only to distinguish managers until one of them has sent the full list.
         node: NodeId::from_random(bits),
-        hostname: format!("the manager on port {}", address.port()),
+        hostname: "a manager".to_owned(),
         address: address.ip(),
     }
 }

@@ -132,7 +132,8 @@ async fn without_a_session_a_silent_manager_is_named_and_with_one_the_managers_w
     });
     let expected = format!(
         "host1 (127.0.0.1) cannot connect to host2 (127.0.0.1) on TCP {closed}: connections are \
-         refused; open TCP {closed} from 127.0.0.1 to 127.0.0.1 (security group, firewall)"
+         refused; open TCP {closed} from 127.0.0.1 to 127.0.0.1 (security group, firewall), or start \
+         swarmlet there if it has stopped"
     );
     fixture.problems(|found| found == [expected.as_str()]).await;
     assert!(fixture.views.suspects.borrow().contains(&manager));

@@ -276,19 +276,15 @@ impl ProblemKind {
     #[must_use]
     pub fn remedy(&self, at: &Place) -> String {
         match self {
-            Self::Closed {
-                to, ports, instead, ..
-            } => format!(
-                "{}open {} from {} to {} (security group, firewall)",
-                if instead.is_some() {
-                    "for more speed, "
-                } else {
-                    ""
-                },
-                tcp(ports),
-                at.address,
-                to.address
-            ),
+            Self::Closed { to, ports, found, instead } => {
+                let (ports, from, to) = (tcp(ports), at.address, to.address);
+                let open = format!("open {ports} from {from} to {to} (security group, firewall)");
+                match (instead, found) {
+                    (Some(_), _) => format!("for more speed, {open}"),
+                    (None, Closed::Refused) => format!("{open}, or start swarmlet there if it has stopped"),
+                    (None, _) => open,
+                }
+            }
             Self::CutOff { managers, port } => format!(
                 "open TCP {port} from {} to {} (security group, firewall)",
                 at.address,

@@ -101,7 +101,7 @@ impl ExecService {
         };
         if !self.reach(node, wanted).await {
             return Err(Status::unavailable(format!(
-                "node {hostname} has no session with a manager: see `swarmlet node ls`"
+                "node {hostname} has no session with a manager: see `swarmlet doctor`, or use `docker` on that host"
             )));
         }
         match timeout(OPEN_WAIT, stub.brought()).await {

@@ -384,7 +384,10 @@ impl Reader {
                     .map(|(id, _)| *id)
                     .collect();
                 for id in lost {
-                    self.lose(id, "it has no session with a manager");
+                    self.lose(
+                        id,
+                        "it has no session with a manager: use `docker logs` there",
+                    );
                 }
             }
         }

@@ -12,7 +12,7 @@ use swarmlet_proto::{clock, v1};
 use tokio::time::{sleep, timeout};
 
 use super::{Case, Finding, kernel_path, ports, services};
-use crate::client::{Client, ClientError, call_within, read};
+use crate::client::{Client, ClientError, call_within, has_seen_stale, read};
 
 const DAEMON: &str = "daemon";
 
@@ -172,7 +172,7 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     let mut of_services = Vec::new();
     match nodes {
         Some(Ok(nodes)) => {
-            let mut found = cluster(&nodes, &mut known);
+            let mut found = cluster(&nodes, !has_seen_stale(), &mut known);
             found.extend(super::backups::look(client).await);
             findings.extend(found.into_iter().map(Finding::elsewhere));
             of_services = check_services(client, &nodes).await;
@@ -273,6 +273,15 @@ fn no_managers(reason: &str) -> Finding {
     .elsewhere()
 }
 
+fn no_leader() -> Finding {
+    Finding::problem(
+        "quorum",
+        "this manager finds no leader, so it accepts no changes; tasks continue to run",
+        "start or reconnect managers until more than half of them work together; if the others are lost \
+         for ever, run `swarmlet init --force-new-cluster` on one manager",
+    )
+}
+
 fn session(diagnosis: &v1::DiagnoseResponse) -> Finding {
     const SUBJECT: &str = "session";
     if !diagnosis.manager.is_empty() {
@@ -312,8 +321,12 @@ fn balancer(diagnosis: &v1::DiagnoseResponse) -> Vec<Finding> {
 }
 
 /// Findings that only managers have: unreachable nodes, and the problems of all nodes.
-fn cluster(nodes: &[(Node, String)], known: &mut Vec<NodeProblem>) -> Vec<Finding> {
-    let mut findings = Vec::new();
+fn cluster(
+    nodes: &[(Node, String)],
+    has_leader: bool,
+    known: &mut Vec<NodeProblem>,
+) -> Vec<Finding> {
+    let mut findings = Vec::from_iter((!has_leader).then(no_leader));
     for (node, manager_status) in nodes {
         let at = diagnosis::place(node);
         for problem in &node.problems {
@@ -348,7 +361,7 @@ fn cluster(nodes: &[(Node, String)], known: &mut Vec<NodeProblem>) -> Vec<Findin
                 format!("{at} is {}: {}", node.status.state, node.status.message),
                 "start the host and its daemon, or remove the node (swarmlet node rm)",
             ));
-        } else if manager_status == "unreachable" {
+        } else if has_leader && manager_status == "unreachable" {
             findings.push(Finding::problem(
                 "nodes",
                 format!("the leader cannot reach the manager on {at}"),
@@ -390,7 +403,7 @@ mod tests {
         ];
         let mut known = Vec::new();
         for _ in 0..2 {
-            let findings = cluster(&nodes, &mut known);
+            let findings = cluster(&nodes, true, &mut known);
             let found: Vec<&str> = findings.iter().map(|f| f.found.as_str()).collect();
             assert_eq!(
                 found,
@@ -401,7 +414,8 @@ mod tests {
             );
             assert_eq!(known.len(), 1);
         }
-        let findings = cluster(&nodes[..1], &mut known);
+        let findings = cluster(&nodes[..1], true, &mut known);
         assert_eq!(findings[0].level, Level::Ok);
+        assert_eq!(cluster(&nodes[2..], false, &mut known), [no_leader()]);
     }
 }

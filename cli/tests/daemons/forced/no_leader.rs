@@ -177,6 +177,18 @@ impl Managers {
             let is_refused = output.code == Some(1) && output.stderr.contains(NO_LEADER);
             assert!(is_refused, "{line}: {output:?}");
         }
+        for kind in ["service", "node", "volume", "secret", "config", "network"] {
+            let output = self.run(node, &format!("{kind} inspect absent"));
+            assert!(
+                output.code == Some(1) && output.stderr.contains(STALE),
+                "{kind}: {output:?}"
+            );
+        }
+        let report = self.run(node, "doctor").stdout;
+        assert!(
+            report.contains("finds no leader") && !report.contains("the leader"),
+            "{report}"
+        );
         self.check_rows(node);
     }
 

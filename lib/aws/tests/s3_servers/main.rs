@@ -132,8 +132,9 @@ fn prepare(kind: &str, url: &str) -> (Process, Store) {
         .env_clear()
         .stdout(Stdio::piped());
     let started = command.spawn();
-    let mut script =
-        Process(started.expect("moto is missing: run integration-tests/install-prerequisites long"));
+    let mut script = Process(
+        started.expect("moto is missing: run integration-tests/install-prerequisites long"),
+    );
     let mut line = String::new();
     BufReader::new(script.0.stdout.as_mut().unwrap())
         .read_line(&mut line)
