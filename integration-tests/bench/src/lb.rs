@@ -41,6 +41,9 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
         std::thread::available_parallelism()?.get() >= 2,
         "the layouts X and F need two processors"
     );
+    if let Some(version) = peers::baseline_version()? {
+        session.uses(version);
+    }
     session.uses(peers::haproxy_version()?);
     session.uses(peers::nginx_version()?);
     let (rounds, few_rounds) = (session.rounds(), session.few_rounds());

@@ -1,6 +1,6 @@
 //! The programs that swarmlet is compared with, and their versions.
 
-use std::process::Command;
+use std::{env, path::PathBuf, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{Host, swarmlet_binary};
@@ -32,6 +32,27 @@ pub(crate) fn nginx_version() -> Result<String> {
 pub(crate) fn swarmlet_version() -> Result<String> {
     let text = output(Command::new(swarmlet_binary()?).arg("--version"))?;
     Ok(text.trim().to_owned())
+}
+
+/// The program of a row of the stand-alone balancer.
+pub(crate) fn balancer(is_second_row: bool) -> Result<PathBuf> {
+    let other = baseline().filter(|_| is_second_row);
+    other.map_or_else(swarmlet_binary, Ok)
+}
+
+/// Another build for the second row of swarmlet. Their ratio then shows the difference, and not only the noise.
+fn baseline() -> Option<PathBuf> {
+    env::var_os("SWARMLET_BASELINE").map(PathBuf::from)
+}
+
+pub(crate) fn baseline_version() -> Result<Option<String>> {
+    let Some(program) = baseline() else {
+        return Ok(None);
+    };
+    let text = output(Command::new(&program).arg("--version"))
+        .context("SWARMLET_BASELINE must be the path of a swarmlet program")?;
+    let (version, path) = (text.trim(), program.display());
+    Ok(Some(format!("{version} of {path} as \"swarmlet (again)\"")))
 }
 
 pub(crate) fn engine_version(host: &Host) -> Result<String> {

@@ -22,6 +22,9 @@ pub(crate) const SUBJECT: Subject = Subject {
 };
 
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
+    if let Some(version) = peers::baseline_version()? {
+        session.uses(version);
+    }
     session.uses(peers::haproxy_version()?);
     session.uses(peers::version(peers::HAPROXY, "-vv", "Running on SSL")?);
     session.uses(peers::nginx_version()?);

@@ -8,9 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use swarmlet_integration_tests::{
-    Namespace, Pid, processes, resident_bytes, swarmlet_binary, wait_until,
-};
+use swarmlet_integration_tests::{Namespace, Pid, processes, resident_bytes, wait_until};
 
 use super::{cell::Workload, configuration, measure::Setup};
 use crate::{peers, usage::cpu_times};
@@ -104,8 +102,13 @@ impl<'a> Running<'a> {
         let words: Vec<String> = match contender {
             Contender::Swarmlet | Contender::SwarmletAgain => {
                 let config = file("lb.toml", &configuration::swarmlet(setup))?;
-                let binary = swarmlet_binary()?.display().to_string();
-                vec![binary, "lb".into(), "--config".into(), config]
+                let binary = peers::balancer(contender == Contender::SwarmletAgain)?;
+                vec![
+                    binary.display().to_string(),
+                    "lb".into(),
+                    "--config".into(),
+                    config,
+                ]
             }
             Contender::HaProxy | Contender::HaProxyBuffers => {
                 let text = configuration::haproxy(setup, contender);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow};
-use swarmlet_integration_tests::{Pid, swarmlet_binary, wait_until};
+use swarmlet_integration_tests::{Pid, wait_until};
 
 use super::routes;
 use crate::{
@@ -145,7 +145,7 @@ endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}]
     let configuration = format!("ingress = [\"127.0.0.1\"]\nthreads = 1\n{listeners}");
     let mut command = pinned(testbed, BALANCER_PROCESSOR);
     command
-        .arg(swarmlet_binary()?)
+        .arg(peers::balancer(name == AGAIN)?)
         .args(["lb", "--config"])
         .env("SWARMLET_LOG", "warn");
     Server::start(testbed, name, port, &mut command, &configuration)
