@@ -171,8 +171,13 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
     }
     let mut of_services = Vec::new();
     match nodes {
+        // Each further read could wait for the leader again, and would give an outdated answer.
+        Some(Ok(nodes)) if has_seen_stale() => {
+            let found = cluster(&nodes, false, &mut known);
+            findings.extend(found.into_iter().map(Finding::elsewhere));
+        }
         Some(Ok(nodes)) => {
-            let mut found = cluster(&nodes, !has_seen_stale(), &mut known);
+            let mut found = cluster(&nodes, true, &mut known);
             found.extend(super::backups::look(client).await);
             findings.extend(found.into_iter().map(Finding::elsewhere));
             of_services = check_services(client, &nodes).await;
@@ -184,7 +189,7 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
         None => {}
     }
     let (here, elsewhere): (Vec<_>, Vec<_>) = known.into_iter().partition(is_here);
-    if here.is_empty() && elsewhere.is_empty() && of_services.is_empty() {
+    if here.is_empty() && elsewhere.is_empty() && of_services.is_empty() && !has_seen_stale() {
         findings.push(Finding::ok("cluster", "no known problems"));
     }
     for found in here.iter().chain(&elsewhere) {
@@ -231,10 +236,16 @@ async fn list_nodes(
             sleep(TROUBLED_DEADLINE / 8).await;
         }
     };
-    tokio::select! {
-        nodes = client.nodes() => nodes.map_err(|error| error.to_string()),
-        _ = timeout(NODES_DEADLINE, troubled) => Err("the managers do not respond".to_owned()),
+    let mut diagnosed = std::pin::pin!(timeout(NODES_DEADLINE, troubled));
+    let nodes = tokio::select! {
+        nodes = client.nodes() => nodes,
+        _ = &mut diagnosed => return Err("the managers do not respond".to_owned()),
+    };
+    if has_seen_stale() {
+        // The node finds the cause a moment after it has lost the leader. There may be none to find.
+        let _ = diagnosed.await;
     }
+    nodes.map_err(|error| error.to_string())
 }
 
 async fn check_services(client: &Client, nodes: &[(Node, String)]) -> Vec<Finding> {
