@@ -233,7 +233,7 @@ static: test-build
 	else echo "swarmlet is not statically linked:"; ldd $(DEBUG)/swarmlet; exit 1; fi
 
 faults-doc: test-build ## Writes target/faults.md from the measurements of the last test-hosts.
-	$(TEST) -q --test clusters -- --list --skip script:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: no_connection_lost:: \
+	$(TEST) -q --test clusters -- --list --skip script:: --skip writers:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: no_connection_lost:: \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
 
 .PHONY: test-machines test-verifiers
