@@ -171,13 +171,7 @@ fn printed() -> Vec<(&'static str, String)> {
     let nodes = [(host, "leader".to_owned())];
     let services = [created("plain")];
     let tasks = vec![task(&services[0], 1, 1, TaskState::Running)];
-    let tasks = output::tasks_by_slot(
-        tasks,
-        &BTreeMap::new(),
-        &BTreeSet::new(),
-        NOW,
-        IdLength::Short,
-    );
+    let tasks = output::tasks_by_slot(tasks, &BTreeMap::new(), &services, NOW, IdLength::Short);
     vec![
         ("service inspect plain", inspected("plain")),
         ("service inspect full", inspected("full")),
@@ -266,6 +260,7 @@ fn deployment() -> Deployment {
         stack: "shop".to_owned(),
         number: 1,
         user: String::new(),
+        provenance: swarmlet_core::model::Provenance::default(),
         started_at: NOW,
         ended_at: Some(NOW),
         state: DeploymentState::Succeeded,

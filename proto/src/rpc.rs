@@ -115,6 +115,7 @@ pub static RPCS: &[Rpc] = &[
     row("Control/WatchService",             Managers,         Open,   Reads,   Leader),
     // These ask any registry in the leader's name. A plan also compares the caller's values with the stored ones.
     row("Control/Plan",                     Managers,         Open,   Reveals, Leader),
+    row("Control/PlanStackRollback",        Managers,         Open,   Reveals, Leader),
     row("Control/ResolveImage",             Managers,         Open,   Reveals, Leader),
     // Returns a token, and can rotate it. Only the rotation needs the leader.
     row("Control/JoinToken",                Managers,         Open,   Changes, LeaderIfAny),

@@ -82,6 +82,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("stack logs", "--since 10m shop web db"),
     ("stack exec", "-it web sh"),
     ("stack history", "shop"),
+    ("stack promote", "shop"),
     ("stack rollback", "--to 3 shop"),
     ("stack rm", "shop"),
     ("task logs", "--tail 20 x3kq7m2ap9zd"),

@@ -258,6 +258,7 @@ impl Command {
     pub(crate) fn is_dry_run(&self) -> bool {
         let flags = match self {
             Self::Stack(StackCommand::Deploy(args)) => &args.plan,
+            Self::Stack(StackCommand::Rollback(args)) => &args.plan,
             Self::Service(ServiceCommand::Create(args)) => &args.flags.plan,
             Self::Service(ServiceCommand::Update(args)) => &args.flags.plan,
             Self::Service(ServiceCommand::Rollback(args)) => &args.plan,

@@ -29,6 +29,8 @@ pub(crate) enum StackCommand {
     Exec(StackExecArgs),
     /// List the deployments of a stack, with their results
     History(StackHistoryArgs),
+    /// Promote the canaries and blue-green updates of a stack
+    Promote(StackPromoteArgs),
     /// Return a stack to an earlier deployment
     ///
     /// Services, secrets and configs go back together. Jobs and migrations do not run again, and no
@@ -108,6 +110,9 @@ pub(crate) struct StackDeployArgs {
     /// Remove services of the stack that the files no longer have
     #[arg(long, help_heading = "Compose files")]
     pub(crate) prune: bool,
+    /// Description for `stack history`; cut after 500 bytes
+    #[arg(short, long, value_name = "TEXT", help_heading = "History")]
+    pub(crate) message: Option<String>,
     /// Return to the last deployment that succeeded if this one fails; the exit code stays 1
     #[arg(long, help_heading = "Waiting")]
     pub(crate) rollback_on_failure: bool,
@@ -158,15 +163,29 @@ pub(crate) struct StackHistoryArgs {
     pub(crate) stack: StackName,
 }
 
+/// `stack promote`.
+#[derive(Debug, Args)]
+pub(crate) struct StackPromoteArgs {
+    #[command(flatten)]
+    pub(crate) stack: StackName,
+    #[command(flatten, next_help_heading = "Waiting")]
+    pub(crate) wait: WaitFlags,
+}
+
 /// `stack rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct StackRollbackArgs {
     /// Number of the deployment to return to [default: after a failure the last success, else the
     /// success before it]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "History")]
     pub(crate) to: Option<u32>,
+    /// Description for `stack history` [default: that of the earlier deployment]
+    #[arg(short, long, value_name = "TEXT", help_heading = "History")]
+    pub(crate) message: Option<String>,
     #[command(flatten)]
     pub(crate) stack: StackName,
+    #[command(flatten, next_help_heading = "Dry run")]
+    pub(crate) plan: DryRunFlags,
     #[command(flatten, next_help_heading = "Waiting")]
     pub(crate) wait: WaitFlags,
 }

@@ -107,7 +107,7 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
     for image in saved.iter().filter(|image| image.replaced_at.is_none()) {
         let has_name = |it: &StoredImage| it.name == image.name && it.replaced_at.is_none();
         if !known.iter().any(has_name)
-            && let Err(error) = blobs::register(&channel, &image.name, &image.content).await
+            && let Err(error) = blobs::register(&channel, &image.name, &image.content, None).await
         {
             eprintln!("WARNING: cannot restore image {}: {error}", image.name);
         }

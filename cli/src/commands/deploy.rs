@@ -9,20 +9,26 @@
 mod files;
 mod hidden;
 mod images;
-mod lost;
 mod networks;
 mod notes;
 mod one_by_one;
 pub(super) mod outcome;
+pub(super) mod provenance;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::time::Instant;
 
 use anyhow::{Result, anyhow, bail};
 use ring::rand::SystemRandom;
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::edit;
-use swarmlet_core::model::{DeploymentId, NetworkSpec, Service, ServiceId, ServiceSpec};
+use swarmlet_core::deployment;
+use swarmlet_core::edit::Direction;
+use swarmlet_core::model::{
+    DeploymentId, NetworkSpec, Provenance, Service, ServiceId, ServiceSpec, StackBuild,
+};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -57,12 +63,21 @@ struct Put {
 pub(super) async fn deploy(
     mut stack: Stack,
     args: &StackDeployArgs,
+    began: Instant,
     client: &Client,
 ) -> Result<ExitCode> {
     if stack.services.iter().any(|one| one.spec.is_triggered()) {
         super::job_runs::require_triggers(client).await?;
     }
-    let built = super::image::stack::build(&mut stack, args, client).await?;
+    let mut own = provenance::of_command(began, args.message.as_deref(), client).await?;
+    (own.commit, own.is_dirty) = provenance::commit(&stack.directory)
+        .await
+        .unwrap_or_default();
+    let built_by = own.began_at.map(|began_at| StackBuild {
+        stack: stack.name.clone(),
+        began_at,
+    });
+    let built = super::image::stack::build(&mut stack, built_by.as_ref(), args, client).await?;
     let changes = Changes::find(&stack, &built, args, client).await?;
     if args.plan.dry_run {
         require_external(&stack, Purpose::Plan, client).await?;
@@ -72,10 +87,15 @@ pub(super) async fn deploy(
     require_external(&stack, Purpose::Deployment, client).await?;
     super::large_paths::send(&stack, client).await?;
     let id = new_id()?;
-    match send(&id, &stack.name, &changes, args, client).await {
+    let start = v1::DeploymentStart {
+        rolls_back: args.rollback_on_failure,
+        ..start(&own, &args.wait)
+    };
+    match send(&id, &stack.name, &changes, &start, client).await {
         Err(ClientError::Unsupported(_)) => return one_by_one::deploy(changes, args, client).await,
         sent => sent?,
     }
+    provenance::check_message(&id, &own, client).await;
     let names = changes.services.iter().map(|put| put.spec.name.as_str());
     outcome::follow(&id, &names.collect::<Vec<_>>(), &args.wait, client).await
 }
@@ -85,7 +105,7 @@ async fn send(
     id: &DeploymentId,
     stack: &str,
     changes: &Changes<'_>,
-    args: &StackDeployArgs,
+    start: &v1::DeploymentStart,
     client: &Client,
 ) -> Result<(), ClientError> {
     let parts = plan::in_parts(changes.all(changes.files.requests()));
@@ -97,10 +117,7 @@ async fn send(
             stack: stack.to_owned(),
             position: u32::try_from(position).unwrap_or(u32::MAX),
             changes,
-            start: (number == last).then(|| v1::DeploymentStart {
-                rolls_back: args.rollback_on_failure,
-                ..start(&args.wait)
-            }),
+            start: (number == last).then(|| start.clone()),
         };
         let answer = repeat(async || call(client.control().deploy(request.clone())).await).await?;
         warn_once(answer.warnings, &mut warnings);
@@ -120,7 +137,7 @@ pub(super) fn new_id() -> Result<DeploymentId> {
 }
 
 /// Who starts a deployment, and how long it may wait.
-pub(super) fn start(flags: &WaitFlags) -> v1::DeploymentStart {
+pub(super) fn start(provenance: &Provenance, flags: &WaitFlags) -> v1::DeploymentStart {
     let mut names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
     let user = names.find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()));
     let user = user.unwrap_or_else(|| match rustix::process::getuid() {
@@ -130,6 +147,7 @@ pub(super) fn start(flags: &WaitFlags) -> v1::DeploymentStart {
     let system = rustix::system::uname();
     v1::DeploymentStart {
         user: format!("{user}@{}", system.nodename().to_string_lossy()),
+        provenance: Some(provenance.into()),
         rolls_back: false,
         patience_ns: u64::try_from(progress::patience(flags).as_nanos()).unwrap_or(u64::MAX),
     }
@@ -157,16 +175,14 @@ impl<'a> Changes<'a> {
             let old = existing.get(&spec.name);
             Put::new(spec, query, old)
         });
-        let services = services.collect();
+        let services: Vec<Put> = services.collect();
         notes::print(stack, &existing, &args.plan);
         let running = existing.values().map(|service| &service.spec);
         let at_risk = hidden::warnings(stack, running, |name| files.brings_config(name));
-        for warning in at_risk.into_iter().chain(lost::warnings(stack, &existing)) {
-            eprintln!("warning: {warning}");
-        }
         let running: Vec<_> = existing.values().map(|service| &service.spec).collect();
-        let wanted: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
-        if let Some(warning) = swarmlet_core::redirects::of_stack(&running, &wanted) {
+        let wanted: Vec<_> = services.iter().map(|put| &put.spec).collect();
+        let lost = deployment::warnings(Direction::Forward, &running, &wanted);
+        for warning in at_risk.into_iter().chain(lost) {
             eprintln!("warning: {warning}");
         }
         if !args.prune {
@@ -199,20 +215,8 @@ impl<'a> Changes<'a> {
 }
 
 impl Put {
-    /// Warns about what the specification undoes.
     fn new(mut spec: ServiceSpec, images: Option<v1::ImageQuery>, old: Option<&Service>) -> Self {
         if let Some(old) = old {
-            // The port was probably added with `service update`.
-            if let (Some(tls), None) = (old.spec.tls().next(), spec.tls().next()) {
-                eprintln!(
-                    "warning: this deployment ends HTTPS for {} of service {}: to keep it, add a port with x-tls to the file",
-                    tls.names.join(", "),
-                    spec.name
-                );
-            }
-            for undone in edit::undone(&old.spec, &spec) {
-                eprintln!("warning: {undone}");
-            }
             // Earlier `service update --force` commands do not count as a change of the file.
             spec.task.force_update = old.spec.task.force_update;
         }

@@ -45,8 +45,18 @@ pub(super) async fn show_stack(
         changes: changes.into_iter().map(planned).collect(),
         only_check: false,
     };
-    let plan = call(client.control().plan(request)).await?;
+    report(call(client.control().plan(request)).await?, flags)
+}
+
+/// Prints a plan. The exit code tells whether it has steps.
+///
+/// # Errors
+/// The output cannot be written.
+pub(super) fn report(plan: v1::PlanResponse, flags: &DryRunFlags) -> Result<ExitCode> {
     warn(&plan.warnings);
+    if let Some(number) = plan.restores {
+        eprintln!("The stack would return to deployment {number}.");
+    }
     if plan.steps.is_empty() {
         eprintln!("Nothing would change.");
         return Ok(ExitCode::SUCCESS);

@@ -7,6 +7,7 @@ mod remove;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::time::Instant;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack, is_of};
@@ -28,6 +29,7 @@ use name::Prefer;
 /// # Errors
 /// An error for the user.
 pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCode> {
+    let began = Instant::now();
     // Mistakes in the files are reported even where no daemon runs.
     let command = match command {
         StackCommand::Config(flags) => {
@@ -39,7 +41,7 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
             input.check()?;
             let client = target.connect().await?;
             let stack = input.stack(&deployed(&client).await?)?;
-            return deploy::deploy(stack, &args, &client).await;
+            return deploy::deploy(stack, &args, began, &client).await;
         }
         command => command,
     };
@@ -67,7 +69,12 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
             return exec::run(args.exec, client).await;
         }
         StackCommand::History(args) => history::history(args, client).await?,
-        StackCommand::Rollback(args) => return history::rollback(args, client).await,
+        StackCommand::Promote(args) => {
+            let stack = name::given_or_local(args.stack.given())?;
+            let services = existing(client, &stack).await?;
+            return super::promote::stack(&stack, &services, &args.wait, client).await;
+        }
+        StackCommand::Rollback(args) => return history::rollback(args, began, client).await,
         StackCommand::Rm(args) => remove::rm(&args, client).await?,
         StackCommand::Config(_) | StackCommand::Deploy(_) => {}
     }

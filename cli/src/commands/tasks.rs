@@ -1,9 +1,9 @@
 //! Prints lists of tasks for `service ps` and `node ps`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::Result;
-use swarmlet_core::model::{Node, NodeId, Service, ServiceId, Task, TaskState};
+use swarmlet_core::model::{Node, NodeId, Service, Task, TaskState};
 
 use super::{now, passes};
 use crate::args::Filter;
@@ -24,17 +24,12 @@ impl Listing {
         nodes: &BTreeMap<NodeId, Node>,
         services: &[Service],
     ) -> Result<()> {
-        let jobs: BTreeSet<ServiceId> = services
-            .iter()
-            .filter(|service| service.spec.mode.is_job())
-            .map(|service| service.id.clone())
-            .collect();
         let length = if self.no_trunc {
             IdLength::Full
         } else {
             IdLength::Short
         };
-        let rows = tasks_by_slot(tasks, nodes, &jobs, now(), length);
+        let rows = tasks_by_slot(tasks, nodes, services, now(), length);
         print(&list(&rows, self.style)?)?;
         match (self.style, length) {
             // Scripts search this output for whole errors.

@@ -10,6 +10,9 @@ use super::{Row, ago, line};
 /// The maximum width of the column of changes. JSON has all of them.
 const CHANGES_WIDTH: usize = 80;
 
+/// The same for the first line of a message.
+const MESSAGE_WIDTH: usize = 72;
+
 /// One line of `stack ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -63,6 +66,10 @@ pub(crate) struct DeploymentRow {
     /// The deployment that it returned to.
     rollback_to: Option<u32>,
     changes: Vec<String>,
+    commit: String,
+    /// Whether the files differed from the commit.
+    dirty: bool,
+    message: String,
     #[serde(skip)]
     id: String,
     #[serde(skip)]
@@ -97,6 +104,9 @@ impl DeploymentRow {
                 .unwrap_or_default(),
             rollback_to: one.restores,
             changes: applied.into_iter().map(change).collect(),
+            commit: one.provenance.commit.clone(),
+            dirty: one.provenance.is_dirty,
+            message: one.provenance.message.clone(),
             id: one.number.to_string(),
             age: ago(now.since(one.started_at)) + " ago",
         }
@@ -116,15 +126,21 @@ impl DeploymentRow {
 }
 
 impl Row for DeploymentRow {
-    const HEADERS: &'static [&'static str] = &["NUMBER", "STARTED", "USER", "STATE", "CHANGES"];
+    const HEADERS: &'static [&'static str] = &[
+        "NUMBER", "STARTED", "USER", "STATE", "CHANGES", "COMMIT", "MESSAGE",
+    ];
 
     fn cells(&self) -> Vec<String> {
+        let dirty = if self.dirty { "-dirty" } else { "" };
+        let subject = self.message.lines().next().unwrap_or_default();
         vec![
             self.id.clone(),
             self.age.clone(),
             self.user.clone(),
             self.state.clone(),
             self.summary(),
+            format!("{:.12}{dirty}", self.commit),
+            cut(subject.to_owned(), MESSAGE_WIDTH),
         ]
     }
 

@@ -4,10 +4,12 @@ mod problems;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
-use swarmlet_core::model::{Node, NodeId, PortMode, ServiceId, Task, TaskState, Timestamp};
+use swarmlet_core::model::{
+    ContainerSpec, Node, NodeId, PortMode, Service, Task, TaskState, Timestamp,
+};
 
 use super::{Row, ago, columns, natural, title, without_digest};
 
@@ -33,6 +35,12 @@ pub(crate) struct TaskRow {
     current_state: String,
     error: String,
     ports: String,
+    /// `new` or `old`, while a canary or a blue-green update compares the two.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<&'static str>,
+    /// The image for a narrow table.
+    #[serde(skip)]
+    short_image: String,
     #[serde(skip)]
     length: Option<IdLength>,
     /// Whether a newer task has replaced this one in its slot.
@@ -71,6 +79,11 @@ impl Row for TaskRow {
         } else {
             &self.id
         };
+        let image = if short {
+            &self.short_image
+        } else {
+            &self.image
+        };
         let branch = if self.history { " \\_ " } else { "" };
         let error = match self.error.as_str() {
             "" => String::new(),
@@ -79,10 +92,9 @@ impl Row for TaskRow {
         vec![
             id.to_owned(),
             format!("{branch}{}", self.name),
-            if short {
-                without_digest(&self.image)
-            } else {
-                self.image.clone()
+            match self.release {
+                Some(side) => format!("{image} ({side})"),
+                None => image.clone(),
             },
             self.node.clone(),
             self.desired_state.clone(),
@@ -137,11 +149,11 @@ pub(crate) fn long_errors(rows: &[TaskRow]) -> String {
 }
 
 /// The rows of `service ps`, sorted by slot, with the newest task of a slot first and the
-/// replaced tasks below it. `jobs` are the services whose tasks run to completion.
+/// replaced tasks below it. `services` are those of the tasks.
 pub(crate) fn tasks_by_slot(
     mut tasks: Vec<Task>,
     nodes: &BTreeMap<NodeId, Node>,
-    jobs: &BTreeSet<ServiceId>,
+    services: &[Service],
     now: Timestamp,
     length: IdLength,
 ) -> Vec<TaskRow> {
@@ -153,6 +165,7 @@ pub(crate) fn tasks_by_slot(
             .then_with(|| b.created_at.cmp(&a.created_at))
             .then_with(|| b.version.cmp(&a.version))
     });
+    let services: BTreeMap<_, _> = services.iter().map(|one| (&one.id, one)).collect();
     // Whether the newest task of each slot runs.
     let mut slots = BTreeMap::new();
     tasks
@@ -162,7 +175,17 @@ pub(crate) fn tasks_by_slot(
             let mut row = row(task, nodes, now, length, slots.contains_key(&slot));
             let runs = *slots.entry(slot).or_insert(task.is_healthy());
             row.is_past = row.history && runs;
-            if task.desired == TaskState::Running && jobs.contains(&task.service) {
+            let Some(service) = services.get(&task.service) else {
+                return row;
+            };
+            if service.undecided_release().is_some() && task.is_live() {
+                row.release = Some(if service.is_outdated(task) {
+                    "old"
+                } else {
+                    "new"
+                });
+            }
+            if task.desired == TaskState::Running && service.spec.mode.is_job() {
                 // The task must run to completion, not run forever.
                 row.desired_state = title(&TaskState::Complete.to_string());
             }
@@ -205,9 +228,20 @@ fn row(
         current_state: format!("{state} {} ago", ago(now.since(since)).to_lowercase()),
         error: problems::of(task, node, now).join("; "),
         ports: ports(task),
+        release: None,
+        short_image: task.spec.container().map(short_image).unwrap_or_default(),
         length: Some(length),
         history,
         is_past: false,
+    }
+}
+
+/// All versions of a built image have one name, so a stored image also shows its ID, as in `image ls`.
+fn short_image(container: &ContainerSpec) -> String {
+    let name = without_digest(&container.image);
+    match &container.stored_image {
+        Some(content) => format!("{name}@{}", content.id().short()),
+        None => name,
     }
 }
 

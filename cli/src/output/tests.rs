@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarmlet_core::model::{
@@ -171,7 +171,7 @@ fn tasks_are_listed_by_slot_with_their_history() {
     let mut two = task(&ng, 4, 2, TaskState::Pending);
     two.restart.not_before = NOW.after(Duration::from_millis(6_500));
     let nodes: BTreeMap<NodeId, Node> = BTreeMap::from([(host.id.clone(), host)]);
-    let jobs = BTreeSet::new();
+    let jobs = [];
     let tasks = vec![ten, old, new, two];
     let rows = tasks_by_slot(tasks, &nodes, &jobs, NOW, IdLength::Short);
     check(
@@ -208,7 +208,7 @@ fn a_digest_is_shown_where_there_is_room_for_it() {
 
     let rows = |length| {
         let tasks = vec![task(&ng, 1, 1, TaskState::Running)];
-        let rows = tasks_by_slot(tasks, &BTreeMap::new(), &BTreeSet::new(), NOW, length);
+        let rows = tasks_by_slot(tasks, &BTreeMap::new(), &[], NOW, length);
         list(&rows, Style::Table).unwrap()
     };
     let short = rows(IdLength::Short);
@@ -222,11 +222,15 @@ fn a_digest_is_shown_where_there_is_room_for_it() {
 
 #[test]
 fn tasks_of_jobs_are_to_complete() {
-    let job = service(1, "job", 2);
+    let mut job = service(1, "job", 2);
+    job.spec.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 0,
+        total_completions: 2,
+    };
     let mut stopped = task(&job, 1, 2, TaskState::Shutdown);
     stopped.desired = TaskState::Shutdown;
     let tasks = vec![task(&job, 2, 1, TaskState::Complete), stopped];
-    let jobs = BTreeSet::from([job.id]);
+    let jobs = [job];
     let nodes = BTreeMap::new();
     let rows = tasks_by_slot(tasks, &nodes, &jobs, NOW, IdLength::Short);
     check(

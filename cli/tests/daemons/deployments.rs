@@ -1,5 +1,7 @@
 //! Deployments of stacks as a pipeline sees them: exit codes, retries, the history and rollbacks.
 
+mod history;
+
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;

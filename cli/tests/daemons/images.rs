@@ -108,7 +108,7 @@ impl Store {
             layers: vec![layer.digest()],
         }];
         let content = ImageContent { variants };
-        let registered = blobs::register(&self.channel, name, &content);
+        let registered = blobs::register(&self.channel, name, &content, None);
         Ok(self.runtime.block_on(registered)?.reference)
     }
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use swarmlet_core::model::{FileKind, FileSpec, NAMESPACE_LABEL, NetworkSpec, ServiceSpec};
@@ -33,6 +33,8 @@ const KEYS: [&str; 9] = [
 pub struct Stack {
     /// Its name. The names of its parts start with it: `STACK_SERVICE`.
     pub name: String,
+    /// The directory to which the paths in its files are relative.
+    pub directory: PathBuf,
     /// The networks to create.
     pub networks: Vec<NetworkSpec>,
     /// The secrets to create.
@@ -360,6 +362,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(Strin
         secrets: stored(Kind::Secret, FileKind::Secret),
         configs,
         name: project.name.clone(),
+        directory: project.directory().to_owned(),
         services,
         warnings: Vec::new(),
         notes: Vec::new(),

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::service::PortCheck;
-use super::{Change, Outcome, Rejection, file, network, service, update};
+use super::{Change, Outcome, Rejection, file, history, image, network, service, update};
 use crate::changed::Changed;
 use crate::model::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure,
-    FileId, NewDeployment, Service, ServiceId, ServiceSpec, StackChange, Staged, Version, is_of,
+    FileId, NewDeployment, Provenance, Service, ServiceId, ServiceSpec, StackChange, Staged,
+    Version, is_of,
 };
 use crate::state::State;
 
@@ -65,6 +66,9 @@ pub(super) fn start(state: &mut State, change: Change, new: &NewDeployment) -> O
     if new.number != state.next_deployment(&new.stack) {
         return Err(Rejection::OutOfSequence);
     }
+    if let Some(began_at) = new.provenance.began_at {
+        history::check_order(state, &new.stack, began_at)?;
+    }
     let mut next = state.clone();
     let staged = next.staged.remove(&new.id);
     let parts = staged.as_ref().map_or(&[][..], |staged| &staged.changes);
@@ -81,6 +85,7 @@ pub(super) fn start(state: &mut State, change: Change, new: &NewDeployment) -> O
     };
     parts.iter().try_for_each(|part| applying.one(part))?;
     let (deployment, mut changed) = applying.finish()?;
+    changed.extend(image::take_names(&mut next, change.at, &deployment));
     changed.extend(replace_running(&mut next, change, new));
     next.deployments
         .insert(new.id.clone(), Arc::new(deployment));
@@ -215,6 +220,10 @@ impl Applying<'_> {
             stack: new.stack.clone(),
             number: new.number,
             user: new.user.clone(),
+            provenance: match crate::rules::is_in_force(state, 3) {
+                true => new.provenance.clone(),
+                false => Provenance::default(),
+            },
             started_at: self.change.at,
             ended_at: None,
             state: DeploymentState::Running,
@@ -269,12 +278,7 @@ fn replace_running(state: &mut State, change: Change, new: &NewDeployment) -> Op
 }
 
 fn forget_old(state: &mut State, stack: &str) -> Vec<Changed> {
-    let history = state.history(stack);
-    let is_good = |one: &&&Deployment| one.state == DeploymentState::Succeeded;
-    let last_good = history.iter().rfind(is_good).map(|one| one.number);
-    let old = &history[..history.len().saturating_sub(Deployment::KEPT)];
-    let old = old.iter().filter(|one| Some(one.number) != last_good);
-    let old = old.map(|one| one.id.clone()).collect();
+    let old = history::surplus(state, stack);
     remove(state, old)
 }
 

@@ -1,16 +1,27 @@
 //! The command about stored images and blobs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Change, Outcome, Rejection};
+use super::{Change, Outcome, Rejection, history};
 use crate::changed::Changed;
-use crate::model::{Blob, Digest, ImageChange, ImageContent, StoredImage, Timestamp};
+use crate::model::{
+    Blob, Deployment, Digest, ImageChange, ImageContent, StackBuild, StoredImage, Timestamp,
+};
+use crate::rules::is_in_force;
 use crate::state::State;
 
 pub(super) fn change(state: &mut State, change: Change, what: &ImageChange) -> Outcome {
     let at = change.at;
     let has_changed = match what {
-        ImageChange::Put { name, content } => put(state, at, name, content)?,
+        ImageChange::Put {
+            name,
+            content,
+            built_by,
+        } => {
+            let built_by = built_by.clone().filter(|_| is_in_force(state, 3));
+            put(state, at, name, content, built_by)?
+        }
         ImageChange::MarkUsed(reference) => edit_image(state, reference, |it| it.was_used = true),
         ImageChange::Untag(reference) => untag(state, at, reference),
         ImageChange::Forget(reference) => {
@@ -54,14 +65,19 @@ fn put(
     at: Timestamp,
     name: &str,
     content: &ImageContent,
+    built_by: Option<StackBuild>,
 ) -> Result<bool, Rejection> {
+    if let Some(build) = &built_by {
+        history::check_order(state, &build.stack, build.began_at)?;
+    }
     let is_missing = |digest: &Digest| state.blob(digest).is_none_or(|it| it.holders.is_empty());
     if let Some(digest) = content.blobs().find(is_missing) {
         return Err(Rejection::BlobMissing(digest));
     }
     let current = state.image_named(name);
-    if current.is_some_and(|it| it.content == *content) {
-        return Ok(false);
+    if let Some(same) = current.filter(|it| it.content == *content) {
+        let reference = same.reference();
+        return Ok(edit_image(state, &reference, |it| it.built_by = built_by));
     }
     if let Some(reference) = current.map(StoredImage::reference) {
         untag(state, at, &reference);
@@ -76,10 +92,31 @@ fn put(
         pushed_at: at,
         replaced_at: None,
         was_used: false,
+        built_by,
     };
     let store = Arc::make_mut(&mut state.image_store);
     store.images.insert(image.reference(), Arc::new(image));
     Ok(true)
+}
+
+/// Gives the images of a deployment their names back, where the build of a command that it overtakes has taken them. The
+/// next deployment without a build would otherwise get the code that has lost.
+pub(super) fn take_names(state: &mut State, at: Timestamp, new: &Deployment) -> Option<Changed> {
+    let (mut seen, mut has_changed) = (BTreeSet::new(), false);
+    let specs = new.services.iter().chain(&new.others);
+    for container in specs.flat_map(|spec| &spec.task.containers) {
+        let own = state.image(&container.image);
+        let own = own.filter(|own| seen.insert(own.name.clone()) && own.replaced_at.is_some());
+        if let Some(named) = own.and_then(|own| state.image_named(&own.name))
+            && let Some(build) = &named.built_by
+            && history::overtakes(state, new, build)
+        {
+            let reference = named.reference();
+            untag(state, at, &reference);
+            has_changed |= edit_image(state, &container.image, |own| own.replaced_at = None);
+        }
+    }
+    has_changed.then_some(Changed::Cluster)
 }
 
 fn untag(state: &mut State, at: Timestamp, reference: &str) -> bool {

@@ -18,6 +18,7 @@ mod deployment;
 mod failure;
 mod file;
 mod format_1;
+mod history;
 mod image;
 mod job_run;
 mod network;

@@ -354,6 +354,19 @@ pub enum Rejection {
         "a part of the deployment was lost before it started, and nothing has changed: deploy again"
     )]
     NotStaged,
+    /// Two commands on one stack have overlapped.
+    #[error(
+        "a command of {user} began later than this one, and has started deployment {number} of stack {stack}, so \
+         this one has deployed nothing: see `swarmlet stack history {stack}` before you repeat it"
+    )]
+    Overtaken {
+        /// The name of the stack.
+        stack: String,
+        /// The deployment of the later command.
+        number: u32,
+        /// Who gave that command.
+        user: String,
+    },
     /// A deployment is too large.
     #[error("a deployment may have {0} services, networks, secrets and configs: split the stack")]
     TooManyChanges(u32),
@@ -474,6 +487,7 @@ impl Rejection {
             | Self::DoesNotFit { .. }
             | Self::Backwards { .. }
             | Self::NotStaged
+            | Self::Overtaken { .. }
             | Self::TooManyChanges(_)
             | Self::TaskLive(_) => RejectionKind::FailedPrecondition,
             Self::OfService { cause, .. } => cause.kind(),

@@ -20,6 +20,8 @@ pub struct Deployment {
     pub number: u32,
     /// Who started it, by the client's own account. Empty for a record of what ran before another deployment.
     pub user: String,
+    /// Its code and its command.
+    pub provenance: Provenance,
     /// When the cluster accepted it.
     pub started_at: Timestamp,
     /// When it got its verdict.
@@ -47,7 +49,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// The number of latest deployments that a stack keeps. It also keeps the last one that succeeded.
+    /// The number of latest deployments that a stack keeps. It also keeps as many that brought a change, and the last
+    /// one that succeeded.
     pub const KEPT: usize = 10;
 
     /// The maximum number of changes in one deployment.
@@ -66,6 +69,19 @@ impl Deployment {
         let mut applied = self.applied.iter();
         applied.any(|one| one.kind == "service" && one.name == service)
     }
+}
+
+/// Where a deployment comes from. No specification contains it, so it updates no service. Empty before schema 3.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Provenance {
+    /// The Git commit of its directory; empty if unknown. A rollback has that of the deployment that it returns to.
+    pub commit: String,
+    /// Whether the files differed from that commit.
+    pub is_dirty: bool,
+    /// The user's description.
+    pub message: String,
+    /// When its command began, by the cluster's clock. `None` if the cluster has started it, as an automatic rollback.
+    pub began_at: Option<Timestamp>,
 }
 
 /// State of a deployment.
@@ -196,6 +212,8 @@ pub struct NewDeployment {
     pub number: u32,
     /// Who starts it.
     pub user: String,
+    /// Its code and its command.
+    pub provenance: Provenance,
     /// The number of its staged changes. Without any, it records all services of the stack as they are.
     pub changes: u32,
     /// The deployment that it returns to.

@@ -82,7 +82,7 @@ pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sideca
 pub use dependency::{Condition, Dependency};
 pub use deployment::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentState, Failure, NewDeployment,
-    StackChange, Staged,
+    Provenance, StackChange, Staged,
 };
 pub use engine::{
     Device, DeviceRequest, DnsConfig, EngineOptions, ExtraHost, Ulimit, seccomp_file,
@@ -139,7 +139,8 @@ pub use settings::{Concurrency, MissedFires, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
 pub use stored_image::{
-    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, StoredImage,
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, StackBuild,
+    StoredImage,
 };
 pub use task::{
     ContainerStatus, Draining, RestartHistory, SidecarStatus, Task, TaskPort, TaskState, TaskStatus,

@@ -154,6 +154,17 @@ pub struct StoredImage {
     pub replaced_at: Option<Timestamp>,
     /// Whether a service has ever had it.
     pub was_used: bool,
+    /// The latest command that has built it. `None` after `image push`, and before schema 3.
+    pub built_by: Option<StackBuild>,
+}
+
+/// A `stack deploy` that builds images.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StackBuild {
+    /// The name of its stack.
+    pub stack: String,
+    /// When the command began, by the cluster's clock.
+    pub began_at: Timestamp,
 }
 
 impl StoredImage {
@@ -204,6 +215,8 @@ pub enum ImageChange {
         name: String,
         /// Its blobs.
         content: ImageContent,
+        /// The build is refused if a later command has already deployed its stack.
+        built_by: Option<StackBuild>,
     },
     /// Records that a service has the version with this reference.
     MarkUsed(String),

@@ -11,8 +11,8 @@ use swarmlet_core::apply::Rejection;
 use swarmlet_core::deployment;
 use swarmlet_core::model::{
     Condition, Dependency, Deployment, DeploymentId, DeploymentState, FailureAction,
-    NAMESPACE_LABEL, NewDeployment, RestartCondition, ServiceMode, ServiceSpec, StackChange, Task,
-    TaskState, UpdateConfig, UpdateOrder,
+    NAMESPACE_LABEL, NewDeployment, Provenance, RestartCondition, ServiceMode, ServiceSpec,
+    StackChange, Task, TaskState, UpdateConfig, UpdateOrder,
 };
 use swarmlet_core::verdict::PATIENCE;
 
@@ -259,6 +259,7 @@ pub(crate) fn start(
         stack: STACK.to_owned(),
         number: 0,
         user: "ci".to_owned(),
+        provenance: Provenance::default(),
         changes: 0,
         restores: None,
         rolls_back: false,

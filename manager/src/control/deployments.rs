@@ -6,9 +6,11 @@ use tonic::{Code, Status};
 
 use swarmlet_core::apply::Rejection;
 use swarmlet_core::command::Command;
+use swarmlet_core::data_warnings;
 use swarmlet_core::deployment::{self, NoRollback};
 use swarmlet_core::model::{
-    Deployment, DeploymentId, FileId, FileSpec, NewDeployment, StackChange, cut, is_of,
+    Deployment, DeploymentId, FileId, FileSpec, NewDeployment, Provenance, StackChange, Timestamp,
+    cut, is_of,
 };
 use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
@@ -22,6 +24,12 @@ use crate::{propose, random, status};
 
 /// The maximum length of a user's name in bytes. It is only shown.
 const MAX_USER_BYTES: usize = 100;
+
+/// The same for a message. A longer one is cut and not refused, because pipelines pass the messages of commits.
+const MAX_MESSAGE_BYTES: usize = 500;
+
+/// The digits of SHA-256, which is Git's longest hash.
+const MAX_COMMIT_BYTES: usize = 64;
 
 impl ControlService {
     /// Stages a part of a deployment, and starts the deployment with its last part. Returns the warnings.
@@ -44,7 +52,8 @@ impl ControlService {
         self.check_services(&state, &id, &request.stack, &changes)?;
         match request.start {
             Some(start) => {
-                let new = new_deployment(id, request.stack, request.position, start);
+                let new =
+                    new_deployment(id, request.stack, request.position, start, self.raft.now());
                 self.start(&new, |_, _| Ok((None, changes.clone()))).await?;
             }
             None => {
@@ -56,22 +65,45 @@ impl ControlService {
         Ok(warnings)
     }
 
-    /// Starts a deployment that returns to an earlier one.
+    /// Starts a deployment that returns to an earlier one. Returns the warnings.
     pub(super) async fn roll_stack_back(
         &self,
         request: v1::RollbackStackRequest,
-    ) -> Result<(), Status> {
+    ) -> Result<Vec<String>, Status> {
         let (id, start) = (
             deployment_id(&request.id)?,
             required(request.start, "start")?,
         );
-        let new = new_deployment(id, request.stack, 0, start);
+        let new = new_deployment(id, request.stack, 0, start, self.raft.now());
+        let mut warnings = Vec::new();
         self.start(&new, |state, random| {
-            let target = deployment::target(state, &new.stack, request.to).map_err(of_rollback)?;
-            let changes = deployment::rollback(state, target, random);
-            Ok((Some(target.number), changes))
+            let rollback = Rollback::of(state, &new.stack, request.to, random)?;
+            warnings = rollback.warnings;
+            Ok((Some(rollback.to), rollback.parts))
         })
-        .await
+        .await?;
+        Ok(warnings)
+    }
+
+    /// The effects that [`Self::roll_stack_back`] would have.
+    pub(super) async fn plan_rollback(
+        &self,
+        request: v1::RollbackStackRequest,
+    ) -> Result<v1::PlanResponse, Status> {
+        let (state, stack) = (self.current().await?, request.stack);
+        available(&state)?;
+        let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
+        let Rollback {
+            to,
+            parts,
+            warnings,
+        } = Rollback::of(&state, &stack, request.to, &mut random)?;
+        let changes = vec![Change::StackRollback { stack, to, parts }];
+        Ok(v1::PlanResponse {
+            warnings,
+            restores: Some(to),
+            ..plan::work_out(state, changes, self.raft.now()).await?
+        })
     }
 
     /// Starts a deployment with the last changes that `make` returns, and with the deployment that they restore. Tries
@@ -79,11 +111,11 @@ impl ControlService {
     async fn start(
         &self,
         new: &NewDeployment,
-        make: impl Fn(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
+        mut make: impl FnMut(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
     ) -> Result<(), Status> {
         let mut attempt = 1;
         loop {
-            let Err(refusal) = self.try_start(new, &make).await else {
+            let Err(refusal) = self.try_start(new, &mut make).await else {
                 return Ok(());
             };
             let repeats = refusal.code() == Code::Aborted && attempt < MAX_ATTEMPTS;
@@ -104,7 +136,7 @@ impl ControlService {
     async fn try_start(
         &self,
         new: &NewDeployment,
-        make: &impl Fn(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
+        make: &mut impl FnMut(&State, &mut Random) -> Result<(Option<u32>, Vec<StackChange>), Status>,
     ) -> Result<(), Status> {
         let state = self.current().await?;
         available(&state)?;
@@ -194,6 +226,38 @@ impl ControlService {
     }
 }
 
+/// What a rollback and its dry run have in common.
+struct Rollback {
+    to: u32,
+    parts: Vec<StackChange>,
+    warnings: Vec<String>,
+}
+
+impl Rollback {
+    fn of(
+        state: &State,
+        stack: &str,
+        to: Option<u32>,
+        random: &mut Random,
+    ) -> Result<Self, Status> {
+        let target = deployment::target(state, stack, to).map_err(of_rollback)?;
+        let (to, parts) = (target.number, deployment::rollback(state, target, random));
+        let lost = deployment::rollback_warnings(state, &parts).into_iter();
+        let mut warnings: Vec<String> = lost.map(|text| format!("warning: {text}")).collect();
+        for part in &parts {
+            if let StackChange::PutService { spec, .. } = part {
+                warnings.extend(data_warnings::two_writers(spec));
+                warnings.extend(ports::warnings(state, spec));
+            }
+        }
+        Ok(Self {
+            to,
+            parts,
+            warnings,
+        })
+    }
+}
+
 /// Refuses deployments while a manager would not understand them. Clients then change one service after the other, as
 /// they do with a leader that does not know the request.
 fn available(state: &State) -> Result<(), Status> {
@@ -214,7 +278,9 @@ fn new_deployment(
     stack: String,
     staged: u32,
     start: v1::DeploymentStart,
+    now: Timestamp,
 ) -> NewDeployment {
+    let given = start.provenance.unwrap_or_default();
     NewDeployment {
         id,
         stack,
@@ -222,6 +288,13 @@ fn new_deployment(
         user: match start.user.is_empty() {
             true => "unknown".to_owned(),
             false => cut(start.user, MAX_USER_BYTES),
+        },
+        provenance: Provenance {
+            commit: cut(given.commit, MAX_COMMIT_BYTES),
+            is_dirty: given.is_dirty,
+            message: cut(given.message, MAX_MESSAGE_BYTES),
+            // The command of an older client counts from its arrival.
+            began_at: Some(given.began_at_ms.map_or(now, Timestamp).min(now)),
         },
         changes: staged.min(Deployment::MAX_CHANGES),
         restores: None,

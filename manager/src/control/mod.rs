@@ -298,8 +298,17 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RollbackStackRequest>,
     ) -> Answer<v1::DeployResponse> {
-        self.roll_stack_back(request.into_inner()).await?;
-        Ok(Response::new(v1::DeployResponse::default()))
+        let warnings = self.roll_stack_back(request.into_inner()).await?;
+        Ok(Response::new(v1::DeployResponse { warnings }))
+    }
+
+    async fn plan_stack_rollback(
+        &self,
+        request: Request<v1::RollbackStackRequest>,
+    ) -> Answer<v1::PlanResponse> {
+        self.plan_rollback(request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn list_deployments(

@@ -7,7 +7,8 @@ use tonic::Status;
 use swarmlet_core::data_warnings;
 use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
-use swarmlet_core::model::{NodeId, NodeSpec, Timestamp, Version};
+use swarmlet_core::images::foreign_builds;
+use swarmlet_core::model::{NAMESPACE_LABEL, NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
 use swarmlet_core::schema::{self, Asked};
 use swarmlet_core::state::State;
@@ -103,6 +104,10 @@ pub(super) async fn one(
             let (service, spec) = control.changed_service(state, &request, &images)?;
             warnings.extend(images.warnings);
             warnings.extend(data_warnings::two_writers(&spec));
+            if spec.labels.contains_key(NAMESPACE_LABEL) {
+                let builds = foreign_builds(state, &service.spec, &spec).into_iter();
+                warnings.extend(builds.map(|text| format!("warning: {text}")));
+            }
             Change::UpdateService {
                 id: service.id.clone(),
                 expected: expected(service, request.expected),
@@ -170,7 +175,7 @@ pub(super) async fn work_out(
             version: state.version().0,
             steps: plan.steps.iter().map(|step| shown(&state, step)).collect(),
             cut_short: !plan.is_complete,
-            warnings: Vec::new(),
+            ..v1::PlanResponse::default()
         })
     };
     tokio::task::spawn_blocking(work)

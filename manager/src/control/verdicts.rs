@@ -56,9 +56,7 @@ pub(super) fn list(state: &State, stack: Option<&str>) -> Vec<v1::DeploymentView
     };
     let history = state.history(stack);
     let views = history.iter().map(|&one| {
-        let before = history
-            .iter()
-            .find(|before| before.number + 1 == one.number);
+        let before = history.iter().rfind(|before| before.number < one.number);
         let fields = before.map(|before| fields(before, one));
         view(one, fields.unwrap_or_default())
     });

@@ -71,8 +71,17 @@ impl Images for ImageStore {
         images::check_content(&name, &mut content).map_err(refused)?;
         self.check_versions()?;
         let reference = format!("{name}@{}", content.id());
-        let put = command(ImageChange::Put { name, content });
-        let changed = propose::one(&self.raft, put).await?.changed;
+        let built_by = request.built_by.map(TryInto::try_into).transpose()?;
+        let state = self.current().await?;
+        let changed = state
+            .image_named(&name)
+            .is_none_or(|it| it.content != content);
+        let put = command(ImageChange::Put {
+            name,
+            content,
+            built_by,
+        });
+        propose::one(&self.raft, put).await?;
         Ok(Response::new(v1::ImagePut { reference, changed }))
     }
 

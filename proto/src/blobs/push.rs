@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use swarmlet_core::model::{Digest, ImageContent};
+use swarmlet_core::model::{Digest, ImageContent, StackBuild};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -143,10 +143,12 @@ pub async fn register(
     channel: &Channel,
     name: &str,
     content: &ImageContent,
+    built_by: Option<&StackBuild>,
 ) -> Result<Registered, PushError> {
     let request = v1::NamedImage {
         name: name.to_owned(),
         content: Some(content.into()),
+        built_by: built_by.map(Into::into),
     };
     let v1::ImagePut { reference, changed } = repeat(|| {
         let (mut client, request) = (ImagesClient::new(channel.clone()), request.clone());

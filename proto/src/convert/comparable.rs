@@ -95,6 +95,9 @@ const LATER: &[(u32, &Path)] = &[
     // deployments and staged
     (2, &[900]),
     (2, &[901]),
+    // deployments.provenance and images.built_by
+    (3, &[900, 30]),
+    (3, &[230, 6]),
     // tasks.status.container.probed and memory_kill_ms
     (2, &[5, 12, 5, 6]),
     (2, &[5, 12, 5, 7]),

@@ -2,14 +2,14 @@
 
 use swarmlet_core::model::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentState, Failure, NewDeployment,
-    StackChange, Staged,
+    Provenance, StackChange, Staged,
 };
 use swarmlet_core::verdict::{
     Aim, Goal, JobProgress, Progress, Report, ServedPort, SlotProgress, Verdict,
 };
 
 use super::Malformed;
-use super::field::{Field, Result, malformed, mirrored, nested, record};
+use super::field::{Field, Result, malformed, mirrored, nested, record, settings};
 use crate::v1;
 use crate::v1::service_report::Verdict as Ended;
 use crate::v1::stack_change::Kind;
@@ -32,13 +32,15 @@ mirrored!(Aim {
 });
 
 record!(Deployment {
-    id, stack, number, user, state, failure, restores, rolls_back, services, others, files, applied, completed;
+    id, stack, number, user, provenance, state, failure, restores, rolls_back, services, others, files, applied, completed;
     started_at = started_at_ms, ended_at = ended_at_ms, patience = patience_ns
 });
+record!(Provenance { commit, is_dirty, message; began_at = began_at_ms });
+settings!(Provenance);
 record!(Failure { service, reason; task = task_id });
 record!(Applied { kind, name, action });
 record!(Staged { id, changes; at = at_ms });
-record!(NewDeployment { id, stack, number, user, changes, restores, rolls_back; patience = patience_ns });
+record!(NewDeployment { id, stack, number, user, provenance, changes, restores, rolls_back; patience = patience_ns });
 record!(DeploymentEnd {
     id,
     failure,

@@ -1,7 +1,8 @@
 //! Converts stored images and blobs.
 
 use swarmlet_core::model::{
-    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, StoredImage, Timestamp,
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, StackBuild, StoredImage,
+    Timestamp,
 };
 
 use super::Malformed;
@@ -16,11 +17,12 @@ record!(ImageVariant {
     layers
 });
 record!(StoredImage {
-    name, content, was_used; pushed_at = pushed_at_ms, replaced_at = replaced_at_ms
+    name, content, was_used, built_by; pushed_at = pushed_at_ms, replaced_at = replaced_at_ms
 });
 record!(Blob { digest, bytes, holders; leased_until = leased_until_ms });
 record!(BlobCopy { digest, bytes; node = node_id });
-nested!(ImageContent, ImageVariant);
+record!(StackBuild { stack; began_at = began_at_ms });
+nested!(ImageContent, ImageVariant, StackBuild);
 
 impl Field<String> for Digest {
     fn encode(&self) -> String {
@@ -35,9 +37,14 @@ impl Field<String> for Digest {
 impl From<&ImageChange> for v1::ImageChange {
     fn from(change: &ImageChange) -> Self {
         let kind = match change {
-            ImageChange::Put { name, content } => Kind::Put(v1::NamedImage {
+            ImageChange::Put {
+                name,
+                content,
+                built_by,
+            } => Kind::Put(v1::NamedImage {
                 name: name.clone(),
                 content: Some(content.into()),
+                built_by: built_by.as_ref().map(Into::into),
             }),
             ImageChange::MarkUsed(reference) => Kind::MarkUsed(reference.clone()),
             ImageChange::Untag(reference) => Kind::Untag(reference.clone()),
@@ -69,6 +76,7 @@ impl TryFrom<v1::ImageChange> for ImageChange {
             Kind::Put(put) => Self::Put {
                 name: put.name,
                 content: Field::decode("content", put.content)?,
+                built_by: Field::decode("built_by", put.built_by)?,
             },
             Kind::MarkUsed(reference) => Self::MarkUsed(reference),
             Kind::Untag(reference) => Self::Untag(reference),

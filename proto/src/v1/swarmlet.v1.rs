@@ -123,10 +123,10 @@ pub mod backup_schedules_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Scheduled backups. Followers forward calls to the leader, which reaches the destination. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct BackupSchedulesClient<T> {
@@ -166,14 +166,13 @@ pub mod backup_schedules_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BackupSchedulesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -212,102 +211,75 @@ pub mod backup_schedules_client {
         pub async fn configure_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfigureBackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BackupScheduleResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/swarmlet.v1.BackupSchedules/ConfigureBackups",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarmlet.v1.BackupSchedules", "ConfigureBackups"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.BackupSchedules",
+                "ConfigureBackups",
+            ));
             self.inner.unary(req, path, codec).await
         }
         pub async fn inspect_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectBackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BackupScheduleResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BackupSchedules/InspectBackups",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.BackupSchedules/InspectBackups");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarmlet.v1.BackupSchedules", "InspectBackups"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.BackupSchedules",
+                "InspectBackups",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Asks for a set now, and does not wait for it.
         pub async fn request_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::RequestBackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RequestBackupResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RequestBackupResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BackupSchedules/RequestBackup",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.BackupSchedules/RequestBackup");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "RequestBackup"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.BackupSchedules",
+                "RequestBackup",
+            ));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ListBackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBackupsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListBackupsResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BackupSchedules/ListBackups",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.BackupSchedules/ListBackups");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "ListBackups"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.BackupSchedules",
+                "ListBackups",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -319,7 +291,7 @@ pub mod backup_schedules_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupSchedulesServer.
@@ -329,32 +301,20 @@ pub mod backup_schedules_server {
         async fn configure_backups(
             &self,
             request: tonic::Request<super::ConfigureBackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BackupScheduleResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>;
         async fn inspect_backups(
             &self,
             request: tonic::Request<super::InspectBackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BackupScheduleResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>;
         /// Asks for a set now, and does not wait for it.
         async fn request_backup(
             &self,
             request: tonic::Request<super::RequestBackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RequestBackupResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RequestBackupResponse>, tonic::Status>;
         async fn list_backups(
             &self,
             request: tonic::Request<super::ListBackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBackupsResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListBackupsResponse>, tonic::Status>;
     }
     /// Scheduled backups. Followers forward calls to the leader, which reaches the destination. Callers: managers.
     #[derive(Debug)]
@@ -378,10 +338,7 @@ pub mod backup_schedules_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -436,23 +393,19 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/ConfigureBackups" => {
                     #[allow(non_camel_case_types)]
                     struct ConfigureBackupsSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<
-                        T: BackupSchedules,
-                    > tonic::server::UnaryService<super::ConfigureBackupsRequest>
-                    for ConfigureBackupsSvc<T> {
+                    impl<T: BackupSchedules>
+                        tonic::server::UnaryService<super::ConfigureBackupsRequest>
+                        for ConfigureBackupsSvc<T>
+                    {
                         type Response = super::BackupScheduleResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ConfigureBackupsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as BackupSchedules>::configure_backups(&inner, request)
-                                    .await
+                                <T as BackupSchedules>::configure_backups(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -482,23 +435,19 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/InspectBackups" => {
                     #[allow(non_camel_case_types)]
                     struct InspectBackupsSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<
-                        T: BackupSchedules,
-                    > tonic::server::UnaryService<super::InspectBackupsRequest>
-                    for InspectBackupsSvc<T> {
+                    impl<T: BackupSchedules>
+                        tonic::server::UnaryService<super::InspectBackupsRequest>
+                        for InspectBackupsSvc<T>
+                    {
                         type Response = super::BackupScheduleResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InspectBackupsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as BackupSchedules>::inspect_backups(&inner, request)
-                                    .await
+                                <T as BackupSchedules>::inspect_backups(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -528,23 +477,19 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/RequestBackup" => {
                     #[allow(non_camel_case_types)]
                     struct RequestBackupSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<
-                        T: BackupSchedules,
-                    > tonic::server::UnaryService<super::RequestBackupRequest>
-                    for RequestBackupSvc<T> {
+                    impl<T: BackupSchedules>
+                        tonic::server::UnaryService<super::RequestBackupRequest>
+                        for RequestBackupSvc<T>
+                    {
                         type Response = super::RequestBackupResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RequestBackupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as BackupSchedules>::request_backup(&inner, request)
-                                    .await
+                                <T as BackupSchedules>::request_backup(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -574,15 +519,11 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/ListBackups" => {
                     #[allow(non_camel_case_types)]
                     struct ListBackupsSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<
-                        T: BackupSchedules,
-                    > tonic::server::UnaryService<super::ListBackupsRequest>
-                    for ListBackupsSvc<T> {
+                    impl<T: BackupSchedules> tonic::server::UnaryService<super::ListBackupsRequest>
+                        for ListBackupsSvc<T>
+                    {
                         type Response = super::ListBackupsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListBackupsRequest>,
@@ -616,25 +557,19 @@ pub mod backup_schedules_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -687,10 +622,10 @@ pub mod local_balancer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Requests of the command line to the balancer on the same machine. Served only on the local socket.
     #[derive(Debug, Clone)]
     pub struct LocalBalancerClient<T> {
@@ -730,14 +665,13 @@ pub mod local_balancer_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LocalBalancerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -775,49 +709,37 @@ pub mod local_balancer_client {
         pub async fn balancer_status(
             &mut self,
             request: impl tonic::IntoRequest<super::BalancerStatusRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BalancerStatusResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BalancerStatusResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.LocalBalancer/BalancerStatus",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBalancer/BalancerStatus");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.LocalBalancer", "BalancerStatus"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.LocalBalancer",
+                "BalancerStatus",
+            ));
             self.inner.unary(req, path, codec).await
         }
         pub async fn balancer_restart(
             &mut self,
             request: impl tonic::IntoRequest<super::BalancerRestartRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BalancerRestartResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::BalancerRestartResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.LocalBalancer/BalancerRestart",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBalancer/BalancerRestart");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.LocalBalancer", "BalancerRestart"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.LocalBalancer",
+                "BalancerRestart",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -829,7 +751,7 @@ pub mod local_balancer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalBalancerServer.
@@ -838,17 +760,11 @@ pub mod local_balancer_server {
         async fn balancer_status(
             &self,
             request: tonic::Request<super::BalancerStatusRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BalancerStatusResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BalancerStatusResponse>, tonic::Status>;
         async fn balancer_restart(
             &self,
             request: tonic::Request<super::BalancerRestartRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BalancerRestartResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::BalancerRestartResponse>, tonic::Status>;
     }
     /// Requests of the command line to the balancer on the same machine. Served only on the local socket.
     #[derive(Debug)]
@@ -872,10 +788,7 @@ pub mod local_balancer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -930,15 +843,11 @@ pub mod local_balancer_server {
                 "/swarmlet.v1.LocalBalancer/BalancerStatus" => {
                     #[allow(non_camel_case_types)]
                     struct BalancerStatusSvc<T: LocalBalancer>(pub Arc<T>);
-                    impl<
-                        T: LocalBalancer,
-                    > tonic::server::UnaryService<super::BalancerStatusRequest>
-                    for BalancerStatusSvc<T> {
+                    impl<T: LocalBalancer> tonic::server::UnaryService<super::BalancerStatusRequest>
+                        for BalancerStatusSvc<T>
+                    {
                         type Response = super::BalancerStatusResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BalancerStatusRequest>,
@@ -975,23 +884,19 @@ pub mod local_balancer_server {
                 "/swarmlet.v1.LocalBalancer/BalancerRestart" => {
                     #[allow(non_camel_case_types)]
                     struct BalancerRestartSvc<T: LocalBalancer>(pub Arc<T>);
-                    impl<
-                        T: LocalBalancer,
-                    > tonic::server::UnaryService<super::BalancerRestartRequest>
-                    for BalancerRestartSvc<T> {
+                    impl<T: LocalBalancer>
+                        tonic::server::UnaryService<super::BalancerRestartRequest>
+                        for BalancerRestartSvc<T>
+                    {
                         type Response = super::BalancerRestartResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BalancerRestartRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as LocalBalancer>::balancer_restart(&inner, request)
-                                    .await
+                                <T as LocalBalancer>::balancer_restart(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -1018,25 +923,19 @@ pub mod local_balancer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -2065,10 +1964,10 @@ pub mod logs_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Container logs stay on their nodes until a user requests them:
     ///
     /// command line ──ReadLogs──▶ any manager ──(session, AskAgents)──▶ agents
@@ -2107,22 +2006,18 @@ pub mod logs_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> LogsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> LogsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LogsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2166,42 +2061,26 @@ pub mod logs_client {
             tonic::Response<tonic::codec::Streaming<super::ReadLogsResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Logs/ReadLogs",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Logs/ReadLogs");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Logs", "ReadLogs"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Logs", "ReadLogs"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Forwards requests to agents that have their session with another manager.
         pub async fn ask_agents(
             &mut self,
             request: impl tonic::IntoRequest<super::AskAgentsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AskAgentsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::AskAgentsResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Logs/AskAgents",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Logs/AskAgents");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Logs", "AskAgents"));
@@ -2210,25 +2089,14 @@ pub mod logs_client {
         /// Receives the requested logs from an agent. The response means that the logs are no longer needed.
         pub async fn publish_logs(
             &mut self,
-            request: impl tonic::IntoStreamingRequest<
-                Message = super::PublishLogsRequest,
-            >,
-        ) -> std::result::Result<
-            tonic::Response<super::PublishLogsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            request: impl tonic::IntoStreamingRequest<Message = super::PublishLogsRequest>,
+        ) -> std::result::Result<tonic::Response<super::PublishLogsResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Logs/PublishLogs",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Logs/PublishLogs");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Logs", "PublishLogs"));
@@ -2243,7 +2111,7 @@ pub mod logs_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LogsServer.
@@ -2252,8 +2120,7 @@ pub mod logs_server {
         /// Server streaming response type for the ReadLogs method.
         type ReadLogsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReadLogsResponse, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Sends lines of many tasks, ordered by time. Every manager handles this call itself. Callers over the network:
         /// only managers.
@@ -2265,18 +2132,12 @@ pub mod logs_server {
         async fn ask_agents(
             &self,
             request: tonic::Request<super::AskAgentsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AskAgentsResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::AskAgentsResponse>, tonic::Status>;
         /// Receives the requested logs from an agent. The response means that the logs are no longer needed.
         async fn publish_logs(
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishLogsRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<super::PublishLogsResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::PublishLogsResponse>, tonic::Status>;
     }
     /// Container logs stay on their nodes until a user requests them:
     ///
@@ -2307,10 +2168,7 @@ pub mod logs_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2365,24 +2223,17 @@ pub mod logs_server {
                 "/swarmlet.v1.Logs/ReadLogs" => {
                     #[allow(non_camel_case_types)]
                     struct ReadLogsSvc<T: Logs>(pub Arc<T>);
-                    impl<
-                        T: Logs,
-                    > tonic::server::ServerStreamingService<super::ReadLogsRequest>
-                    for ReadLogsSvc<T> {
+                    impl<T: Logs> tonic::server::ServerStreamingService<super::ReadLogsRequest> for ReadLogsSvc<T> {
                         type Response = super::ReadLogsResponse;
                         type ResponseStream = T::ReadLogsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadLogsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Logs>::read_logs(&inner, request).await
-                            };
+                            let fut = async move { <T as Logs>::read_logs(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -2411,21 +2262,15 @@ pub mod logs_server {
                 "/swarmlet.v1.Logs/AskAgents" => {
                     #[allow(non_camel_case_types)]
                     struct AskAgentsSvc<T: Logs>(pub Arc<T>);
-                    impl<T: Logs> tonic::server::UnaryService<super::AskAgentsRequest>
-                    for AskAgentsSvc<T> {
+                    impl<T: Logs> tonic::server::UnaryService<super::AskAgentsRequest> for AskAgentsSvc<T> {
                         type Response = super::AskAgentsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AskAgentsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Logs>::ask_agents(&inner, request).await
-                            };
+                            let fut = async move { <T as Logs>::ask_agents(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -2454,25 +2299,18 @@ pub mod logs_server {
                 "/swarmlet.v1.Logs/PublishLogs" => {
                     #[allow(non_camel_case_types)]
                     struct PublishLogsSvc<T: Logs>(pub Arc<T>);
-                    impl<
-                        T: Logs,
-                    > tonic::server::ClientStreamingService<super::PublishLogsRequest>
-                    for PublishLogsSvc<T> {
+                    impl<T: Logs> tonic::server::ClientStreamingService<super::PublishLogsRequest>
+                        for PublishLogsSvc<T>
+                    {
                         type Response = super::PublishLogsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::PublishLogsRequest>,
-                            >,
+                            request: tonic::Request<tonic::Streaming<super::PublishLogsRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Logs>::publish_logs(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Logs>::publish_logs(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -2498,25 +2336,19 @@ pub mod logs_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -2596,10 +2428,10 @@ pub mod one_offs_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Commands that run once with the settings of a service. The leader answers.
     #[derive(Debug, Clone)]
     pub struct OneOffsClient<T> {
@@ -2639,14 +2471,13 @@ pub mod one_offs_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             OneOffsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2686,22 +2517,13 @@ pub mod one_offs_client {
         pub async fn create_one_off(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateOneOffRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateOneOffResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::CreateOneOffResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.OneOffs/CreateOneOff",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.OneOffs/CreateOneOff");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.OneOffs", "CreateOneOff"));
@@ -2716,7 +2538,7 @@ pub mod one_offs_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with OneOffsServer.
@@ -2727,10 +2549,7 @@ pub mod one_offs_server {
         async fn create_one_off(
             &self,
             request: tonic::Request<super::CreateOneOffRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateOneOffResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::CreateOneOffResponse>, tonic::Status>;
     }
     /// Commands that run once with the settings of a service. The leader answers.
     #[derive(Debug)]
@@ -2754,10 +2573,7 @@ pub mod one_offs_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2812,15 +2628,9 @@ pub mod one_offs_server {
                 "/swarmlet.v1.OneOffs/CreateOneOff" => {
                     #[allow(non_camel_case_types)]
                     struct CreateOneOffSvc<T: OneOffs>(pub Arc<T>);
-                    impl<
-                        T: OneOffs,
-                    > tonic::server::UnaryService<super::CreateOneOffRequest>
-                    for CreateOneOffSvc<T> {
+                    impl<T: OneOffs> tonic::server::UnaryService<super::CreateOneOffRequest> for CreateOneOffSvc<T> {
                         type Response = super::CreateOneOffResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateOneOffRequest>,
@@ -2854,25 +2664,19 @@ pub mod one_offs_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -3041,10 +2845,10 @@ pub mod releases_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Canary and blue-green updates. The leader answers. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct ReleasesClient<T> {
@@ -3084,14 +2888,13 @@ pub mod releases_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ReleasesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3130,22 +2933,13 @@ pub mod releases_client {
         pub async fn promote_service(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::PromoteServiceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Releases/PromoteService",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Releases/PromoteService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Releases", "PromoteService"));
@@ -3160,7 +2954,7 @@ pub mod releases_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ReleasesServer.
@@ -3170,10 +2964,7 @@ pub mod releases_server {
         async fn promote_service(
             &self,
             request: tonic::Request<super::PromoteServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteServiceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::PromoteServiceResponse>, tonic::Status>;
     }
     /// Canary and blue-green updates. The leader answers. Callers: managers.
     #[derive(Debug)]
@@ -3197,10 +2988,7 @@ pub mod releases_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3255,15 +3043,11 @@ pub mod releases_server {
                 "/swarmlet.v1.Releases/PromoteService" => {
                     #[allow(non_camel_case_types)]
                     struct PromoteServiceSvc<T: Releases>(pub Arc<T>);
-                    impl<
-                        T: Releases,
-                    > tonic::server::UnaryService<super::PromoteServiceRequest>
-                    for PromoteServiceSvc<T> {
+                    impl<T: Releases> tonic::server::UnaryService<super::PromoteServiceRequest>
+                        for PromoteServiceSvc<T>
+                    {
                         type Response = super::PromoteServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PromoteServiceRequest>,
@@ -3297,25 +3081,19 @@ pub mod releases_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -3611,10 +3389,7 @@ pub mod service_spec {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Origins {
     #[prost(btree_map = "string, uint64", tag = "1")]
-    pub by_hand: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub by_hand: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
     #[prost(string, repeated, tag = "2")]
     pub from_file: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -3900,10 +3675,7 @@ pub struct Resources {
     #[prost(uint64, tag = "10")]
     pub pids: u64,
     #[prost(btree_map = "string, uint64", tag = "11")]
-    pub generic: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub generic: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
 }
 /// Named generic resources of one kind.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5333,6 +5105,16 @@ pub struct StoredImage {
     pub replaced_at_ms: ::core::option::Option<u64>,
     #[prost(bool, tag = "5")]
     pub was_used: bool,
+    /// Schema 3.
+    #[prost(message, optional, tag = "6")]
+    pub built_by: ::core::option::Option<StackBuild>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackBuild {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub began_at_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Blob {
@@ -5389,6 +5171,8 @@ pub struct NamedImage {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub content: ::core::option::Option<ImageContent>,
+    #[prost(message, optional, tag = "3")]
+    pub built_by: ::core::option::Option<StackBuild>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobLease {
@@ -5879,10 +5663,10 @@ pub mod bulk_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Carries large amounts of data between a manager and a node, on a separate connection. The node connects when it gets
     /// a ticket over its session, as for `Exec`. Data between two nodes passes through the manager that issued both tickets.
     #[derive(Debug, Clone)]
@@ -5915,22 +5699,18 @@ pub mod bulk_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> BulkClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> BulkClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BulkClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5970,18 +5750,14 @@ pub mod bulk_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BulkInvitation>,
         ) -> std::result::Result<tonic::Response<super::BulkInvited>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Invite");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Invite"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Bulk", "Invite"));
             self.inner.unary(req, path, codec).await
         }
         /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
@@ -5992,18 +5768,14 @@ pub mod bulk_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Serve");
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Serve"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Bulk", "Serve"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -6015,7 +5787,7 @@ pub mod bulk_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BulkServer.
@@ -6029,8 +5801,7 @@ pub mod bulk_server {
         /// Server streaming response type for the Serve method.
         type ServeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
         async fn serve(
@@ -6061,10 +5832,7 @@ pub mod bulk_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6119,21 +5887,15 @@ pub mod bulk_server {
                 "/swarmlet.v1.Bulk/Invite" => {
                     #[allow(non_camel_case_types)]
                     struct InviteSvc<T: Bulk>(pub Arc<T>);
-                    impl<T: Bulk> tonic::server::UnaryService<super::BulkInvitation>
-                    for InviteSvc<T> {
+                    impl<T: Bulk> tonic::server::UnaryService<super::BulkInvitation> for InviteSvc<T> {
                         type Response = super::BulkInvited;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BulkInvitation>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bulk>::invite(&inner, request).await
-                            };
+                            let fut = async move { <T as Bulk>::invite(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -6162,22 +5924,17 @@ pub mod bulk_server {
                 "/swarmlet.v1.Bulk/Serve" => {
                     #[allow(non_camel_case_types)]
                     struct ServeSvc<T: Bulk>(pub Arc<T>);
-                    impl<T: Bulk> tonic::server::StreamingService<super::BulkFrame>
-                    for ServeSvc<T> {
+                    impl<T: Bulk> tonic::server::StreamingService<super::BulkFrame> for ServeSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::ServeStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bulk>::serve(&inner, request).await
-                            };
+                            let fut = async move { <T as Bulk>::serve(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -6203,25 +5960,19 @@ pub mod bulk_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -6250,10 +6001,10 @@ pub mod builds_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Builds on nodes. Every manager handles this call itself; `manager/src/builds.rs` has the design. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct BuildsClient<T> {
@@ -6293,14 +6044,13 @@ pub mod builds_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BuildsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6343,18 +6093,14 @@ pub mod builds_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Builds/Run");
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Builds", "Run"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Builds", "Run"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -6366,7 +6112,7 @@ pub mod builds_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BuildsServer.
@@ -6375,8 +6121,7 @@ pub mod builds_server {
         /// Server streaming response type for the Run method.
         type RunStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Takes a `BuildRequest`, and then its input as a body. Answers with `BuildEvent`s, of which the last has `stored`.
         async fn run(
@@ -6406,10 +6151,7 @@ pub mod builds_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6464,22 +6206,17 @@ pub mod builds_server {
                 "/swarmlet.v1.Builds/Run" => {
                     #[allow(non_camel_case_types)]
                     struct RunSvc<T: Builds>(pub Arc<T>);
-                    impl<T: Builds> tonic::server::StreamingService<super::BulkFrame>
-                    for RunSvc<T> {
+                    impl<T: Builds> tonic::server::StreamingService<super::BulkFrame> for RunSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::RunStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Builds>::run(&inner, request).await
-                            };
+                            let fut = async move { <T as Builds>::run(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -6505,25 +6242,19 @@ pub mod builds_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -6549,7 +6280,10 @@ pub mod builds_server {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct ExecInput {
-    #[prost(oneof = "exec_input::Kind", tags = "1, 2, 3, 4, 130, 131, 132, 133, 320")]
+    #[prost(
+        oneof = "exec_input::Kind",
+        tags = "1, 2, 3, 4, 130, 131, 132, 133, 320"
+    )]
     pub kind: ::core::option::Option<exec_input::Kind>,
 }
 /// Nested message and enum types in `ExecInput`.
@@ -6734,10 +6468,10 @@ pub mod exec_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Runs commands in the containers of tasks, on any node:
     ///
     /// command line ◀──Run──▶ any manager ──(session, AskAgent)──▶ agent of the task's node
@@ -6779,22 +6513,18 @@ pub mod exec_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ExecClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ExecClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ExecClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6838,42 +6568,29 @@ pub mod exec_client {
             tonic::Response<tonic::codec::Streaming<super::ExecOutput>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Run");
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Run"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Exec", "Run"));
             self.inner.streaming(req, path, codec).await
         }
         /// Forwards a request to an agent that has its session with another manager.
         pub async fn ask_agent(
             &mut self,
             request: impl tonic::IntoRequest<super::AskAgentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AskAgentResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::AskAgentResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Exec/AskAgent",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/AskAgent");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "AskAgent"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Exec", "AskAgent"));
             self.inner.unary(req, path, codec).await
         }
         /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
@@ -6885,18 +6602,14 @@ pub mod exec_client {
             tonic::Response<tonic::codec::Streaming<super::ExecInput>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Serve");
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Serve"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Exec", "Serve"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -6908,7 +6621,7 @@ pub mod exec_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ExecServer.
@@ -6917,8 +6630,7 @@ pub mod exec_server {
         /// Server streaming response type for the Run method.
         type RunStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ExecOutput, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Runs one command. The first message of the client is `start`. The call ends with the command. Every manager
         /// handles this call itself. Callers over the network: only managers.
@@ -6930,15 +6642,11 @@ pub mod exec_server {
         async fn ask_agent(
             &self,
             request: tonic::Request<super::AskAgentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AskAgentResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::AskAgentResponse>, tonic::Status>;
         /// Server streaming response type for the Serve method.
         type ServeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ExecInput, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
         /// disconnected, or when it has received the end of the command.
@@ -6979,10 +6687,7 @@ pub mod exec_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7037,22 +6742,17 @@ pub mod exec_server {
                 "/swarmlet.v1.Exec/Run" => {
                     #[allow(non_camel_case_types)]
                     struct RunSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::StreamingService<super::ExecInput>
-                    for RunSvc<T> {
+                    impl<T: Exec> tonic::server::StreamingService<super::ExecInput> for RunSvc<T> {
                         type Response = super::ExecOutput;
                         type ResponseStream = T::RunStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::ExecInput>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Exec>::run(&inner, request).await
-                            };
+                            let fut = async move { <T as Exec>::run(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -7081,21 +6781,15 @@ pub mod exec_server {
                 "/swarmlet.v1.Exec/AskAgent" => {
                     #[allow(non_camel_case_types)]
                     struct AskAgentSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::UnaryService<super::AskAgentRequest>
-                    for AskAgentSvc<T> {
+                    impl<T: Exec> tonic::server::UnaryService<super::AskAgentRequest> for AskAgentSvc<T> {
                         type Response = super::AskAgentResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AskAgentRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Exec>::ask_agent(&inner, request).await
-                            };
+                            let fut = async move { <T as Exec>::ask_agent(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -7124,22 +6818,17 @@ pub mod exec_server {
                 "/swarmlet.v1.Exec/Serve" => {
                     #[allow(non_camel_case_types)]
                     struct ServeSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::StreamingService<super::ExecOutput>
-                    for ServeSvc<T> {
+                    impl<T: Exec> tonic::server::StreamingService<super::ExecOutput> for ServeSvc<T> {
                         type Response = super::ExecInput;
                         type ResponseStream = T::ServeStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::ExecOutput>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Exec>::serve(&inner, request).await
-                            };
+                            let fut = async move { <T as Exec>::serve(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -7165,25 +6854,19 @@ pub mod exec_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -7310,7 +6993,10 @@ pub struct RequireVolumesRequest {
 pub struct RequireVolumesResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5, 40, 100, 60, 800")]
+    #[prost(
+        oneof = "agent_message::Kind",
+        tags = "1, 2, 3, 4, 5, 40, 100, 60, 800"
+    )]
     pub kind: ::core::option::Option<agent_message::Kind>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -7648,10 +7334,10 @@ pub mod dispatcher_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Sends assignments to agents and receives their reports. Every manager serves it. Callers: every node.
     #[derive(Debug, Clone)]
     pub struct DispatcherClient<T> {
@@ -7691,14 +7377,13 @@ pub mod dispatcher_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             DispatcherClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7741,18 +7426,11 @@ pub mod dispatcher_client {
             tonic::Response<tonic::codec::Streaming<super::ManagerMessage>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Dispatcher/Session",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Dispatcher/Session");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Dispatcher", "Session"));
@@ -7767,7 +7445,7 @@ pub mod dispatcher_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DispatcherServer.
@@ -7776,8 +7454,7 @@ pub mod dispatcher_server {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ManagerMessage, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// One stream per connected node. The agent opens it with `hello`.
         async fn session(
@@ -7807,10 +7484,7 @@ pub mod dispatcher_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7865,26 +7539,18 @@ pub mod dispatcher_server {
                 "/swarmlet.v1.Dispatcher/Session" => {
                     #[allow(non_camel_case_types)]
                     struct SessionSvc<T: Dispatcher>(pub Arc<T>);
-                    impl<
-                        T: Dispatcher,
-                    > tonic::server::StreamingService<super::AgentMessage>
-                    for SessionSvc<T> {
+                    impl<T: Dispatcher> tonic::server::StreamingService<super::AgentMessage> for SessionSvc<T> {
                         type Response = super::ManagerMessage;
                         type ResponseStream = T::SessionStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::AgentMessage>,
-                            >,
+                            request: tonic::Request<tonic::Streaming<super::AgentMessage>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Dispatcher>::session(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Dispatcher>::session(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -7910,25 +7576,19 @@ pub mod dispatcher_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -8086,10 +7746,10 @@ pub mod ca_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// The cluster's certificate authority. Every manager serves it; followers forward calls to the leader.
     #[derive(Debug, Clone)]
     pub struct CaClient<T> {
@@ -8121,22 +7781,18 @@ pub mod ca_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> CaClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> CaClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CaClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8176,18 +7832,14 @@ pub mod ca_client {
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
         ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Ca/Join");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Ca", "Join"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Ca", "Join"));
             self.inner.unary(req, path, codec).await
         }
         /// Tells a host that is about to join how the cluster sees it. Callers: as for Join.
@@ -8195,18 +7847,14 @@ pub mod ca_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CheckRequest>,
         ) -> std::result::Result<tonic::Response<super::CheckResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Ca/Check");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Ca", "Check"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Ca", "Check"));
             self.inner.unary(req, path, codec).await
         }
         /// Issues a new certificate for the caller's own node. Callers: every node.
@@ -8214,18 +7862,14 @@ pub mod ca_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RenewRequest>,
         ) -> std::result::Result<tonic::Response<super::RenewResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Ca/Renew");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Ca", "Renew"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Ca", "Renew"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -8237,7 +7881,7 @@ pub mod ca_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CaServer.
@@ -8281,10 +7925,7 @@ pub mod ca_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -8339,21 +7980,15 @@ pub mod ca_server {
                 "/swarmlet.v1.Ca/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: Ca>(pub Arc<T>);
-                    impl<T: Ca> tonic::server::UnaryService<super::JoinRequest>
-                    for JoinSvc<T> {
+                    impl<T: Ca> tonic::server::UnaryService<super::JoinRequest> for JoinSvc<T> {
                         type Response = super::JoinResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::JoinRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Ca>::join(&inner, request).await
-                            };
+                            let fut = async move { <T as Ca>::join(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -8382,21 +8017,15 @@ pub mod ca_server {
                 "/swarmlet.v1.Ca/Check" => {
                     #[allow(non_camel_case_types)]
                     struct CheckSvc<T: Ca>(pub Arc<T>);
-                    impl<T: Ca> tonic::server::UnaryService<super::CheckRequest>
-                    for CheckSvc<T> {
+                    impl<T: Ca> tonic::server::UnaryService<super::CheckRequest> for CheckSvc<T> {
                         type Response = super::CheckResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CheckRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Ca>::check(&inner, request).await
-                            };
+                            let fut = async move { <T as Ca>::check(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -8425,21 +8054,15 @@ pub mod ca_server {
                 "/swarmlet.v1.Ca/Renew" => {
                     #[allow(non_camel_case_types)]
                     struct RenewSvc<T: Ca>(pub Arc<T>);
-                    impl<T: Ca> tonic::server::UnaryService<super::RenewRequest>
-                    for RenewSvc<T> {
+                    impl<T: Ca> tonic::server::UnaryService<super::RenewRequest> for RenewSvc<T> {
                         type Response = super::RenewResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RenewRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Ca>::renew(&inner, request).await
-                            };
+                            let fut = async move { <T as Ca>::renew(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -8465,25 +8088,19 @@ pub mod ca_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -8654,10 +8271,10 @@ pub mod cleanup_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// What a node may remove from its disk. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug, Clone)]
     pub struct CleanupClient<T> {
@@ -8697,14 +8314,13 @@ pub mod cleanup_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CleanupClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8743,22 +8359,12 @@ pub mod cleanup_client {
         pub async fn find_needs(
             &mut self,
             request: impl tonic::IntoRequest<super::FindNeedsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::FindNeedsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::FindNeedsResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Cleanup/FindNeeds",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Cleanup/FindNeeds");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Cleanup", "FindNeeds"));
@@ -8773,7 +8379,7 @@ pub mod cleanup_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CleanupServer.
@@ -8783,10 +8389,7 @@ pub mod cleanup_server {
         async fn find_needs(
             &self,
             request: tonic::Request<super::FindNeedsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::FindNeedsResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::FindNeedsResponse>, tonic::Status>;
     }
     /// What a node may remove from its disk. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug)]
@@ -8810,10 +8413,7 @@ pub mod cleanup_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -8868,21 +8468,16 @@ pub mod cleanup_server {
                 "/swarmlet.v1.Cleanup/FindNeeds" => {
                     #[allow(non_camel_case_types)]
                     struct FindNeedsSvc<T: Cleanup>(pub Arc<T>);
-                    impl<T: Cleanup> tonic::server::UnaryService<super::FindNeedsRequest>
-                    for FindNeedsSvc<T> {
+                    impl<T: Cleanup> tonic::server::UnaryService<super::FindNeedsRequest> for FindNeedsSvc<T> {
                         type Response = super::FindNeedsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FindNeedsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cleanup>::find_needs(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Cleanup>::find_needs(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -8908,25 +8503,19 @@ pub mod cleanup_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -9085,10 +8674,10 @@ pub mod local_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Requests of the command line to the daemon on the same machine, whether or not it belongs to a cluster. Served
     /// only on the local socket.
     #[derive(Debug, Clone)]
@@ -9129,14 +8718,13 @@ pub mod local_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LocalClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -9175,97 +8763,68 @@ pub mod local_client {
             &mut self,
             request: impl tonic::IntoRequest<super::InfoRequest>,
         ) -> std::result::Result<tonic::Response<super::InfoResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Info");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Info"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Local", "Info"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn init(
             &mut self,
             request: impl tonic::IntoRequest<super::InitRequest>,
         ) -> std::result::Result<tonic::Response<super::InitResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Init");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Init"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Local", "Init"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::LocalJoinRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::LocalJoinResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::LocalJoinResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Join");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Join"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Local", "Join"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn leave(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaveRequest>,
         ) -> std::result::Result<tonic::Response<super::LeaveResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Leave");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Leave"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Local", "Leave"));
             self.inner.unary(req, path, codec).await
         }
         /// The problems of the node and of the cluster, as far as the node knows them.
         pub async fn diagnose(
             &mut self,
             request: impl tonic::IntoRequest<super::DiagnoseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DiagnoseResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::DiagnoseResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Local/Diagnose",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Diagnose");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Local", "Diagnose"));
@@ -9280,7 +8839,7 @@ pub mod local_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalServer.
@@ -9297,10 +8856,7 @@ pub mod local_server {
         async fn join(
             &self,
             request: tonic::Request<super::LocalJoinRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::LocalJoinResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::LocalJoinResponse>, tonic::Status>;
         async fn leave(
             &self,
             request: tonic::Request<super::LeaveRequest>,
@@ -9309,10 +8865,7 @@ pub mod local_server {
         async fn diagnose(
             &self,
             request: tonic::Request<super::DiagnoseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DiagnoseResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::DiagnoseResponse>, tonic::Status>;
     }
     /// Requests of the command line to the daemon on the same machine, whether or not it belongs to a cluster. Served
     /// only on the local socket.
@@ -9337,10 +8890,7 @@ pub mod local_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -9395,21 +8945,15 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Info" => {
                     #[allow(non_camel_case_types)]
                     struct InfoSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::InfoRequest>
-                    for InfoSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::InfoRequest> for InfoSvc<T> {
                         type Response = super::InfoResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InfoRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Local>::info(&inner, request).await
-                            };
+                            let fut = async move { <T as Local>::info(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -9438,21 +8982,15 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Init" => {
                     #[allow(non_camel_case_types)]
                     struct InitSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::InitRequest>
-                    for InitSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::InitRequest> for InitSvc<T> {
                         type Response = super::InitResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InitRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Local>::init(&inner, request).await
-                            };
+                            let fut = async move { <T as Local>::init(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -9481,21 +9019,15 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::LocalJoinRequest>
-                    for JoinSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::LocalJoinRequest> for JoinSvc<T> {
                         type Response = super::LocalJoinResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LocalJoinRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Local>::join(&inner, request).await
-                            };
+                            let fut = async move { <T as Local>::join(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -9524,21 +9056,15 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Leave" => {
                     #[allow(non_camel_case_types)]
                     struct LeaveSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::LeaveRequest>
-                    for LeaveSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::LeaveRequest> for LeaveSvc<T> {
                         type Response = super::LeaveResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LeaveRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Local>::leave(&inner, request).await
-                            };
+                            let fut = async move { <T as Local>::leave(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -9567,21 +9093,15 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Diagnose" => {
                     #[allow(non_camel_case_types)]
                     struct DiagnoseSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::DiagnoseRequest>
-                    for DiagnoseSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::DiagnoseRequest> for DiagnoseSvc<T> {
                         type Response = super::DiagnoseResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiagnoseRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Local>::diagnose(&inner, request).await
-                            };
+                            let fut = async move { <T as Local>::diagnose(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -9607,25 +9127,19 @@ pub mod local_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -9682,6 +9196,21 @@ pub struct Deployment {
     pub applied: ::prost::alloc::vec::Vec<Applied>,
     #[prost(string, repeated, tag = "15")]
     pub completed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Schema 3.
+    #[prost(message, optional, tag = "30")]
+    pub provenance: ::core::option::Option<Provenance>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Provenance {
+    #[prost(string, tag = "1")]
+    pub commit: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_dirty: bool,
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    /// By the cluster's clock, which `Judge` tells.
+    #[prost(uint64, optional, tag = "4")]
+    pub began_at_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Failure {
@@ -9783,6 +9312,8 @@ pub struct NewDeployment {
     pub rolls_back: bool,
     #[prost(uint64, tag = "8")]
     pub patience_ns: u64,
+    #[prost(message, optional, tag = "30")]
+    pub provenance: ::core::option::Option<Provenance>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeploymentEnd {
@@ -10056,10 +9587,10 @@ pub mod notifications_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Messages about failures, which the leader posts to a URL. Followers forward calls to the leader. Callers: managers.
     /// No answer contains the URL.
     #[derive(Debug, Clone)]
@@ -10100,14 +9631,13 @@ pub mod notifications_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NotificationsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -10147,18 +9677,12 @@ pub mod notifications_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SetNotifyUrlRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Notifications/SetNotifyUrl",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Notifications/SetNotifyUrl");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Notifications", "SetNotifyUrl"));
@@ -10169,18 +9693,12 @@ pub mod notifications_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NotifierRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Notifications/TestNotifier",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Notifications/TestNotifier");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Notifications", "TestNotifier"));
@@ -10190,21 +9708,17 @@ pub mod notifications_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NotifierRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Notifications/InspectNotifier",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Notifications/InspectNotifier");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Notifications", "InspectNotifier"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.Notifications",
+                "InspectNotifier",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -10216,7 +9730,7 @@ pub mod notifications_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NotificationsServer.
@@ -10260,10 +9774,7 @@ pub mod notifications_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -10318,15 +9829,11 @@ pub mod notifications_server {
                 "/swarmlet.v1.Notifications/SetNotifyUrl" => {
                     #[allow(non_camel_case_types)]
                     struct SetNotifyUrlSvc<T: Notifications>(pub Arc<T>);
-                    impl<
-                        T: Notifications,
-                    > tonic::server::UnaryService<super::SetNotifyUrlRequest>
-                    for SetNotifyUrlSvc<T> {
+                    impl<T: Notifications> tonic::server::UnaryService<super::SetNotifyUrlRequest>
+                        for SetNotifyUrlSvc<T>
+                    {
                         type Response = super::NotifierStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetNotifyUrlRequest>,
@@ -10363,15 +9870,9 @@ pub mod notifications_server {
                 "/swarmlet.v1.Notifications/TestNotifier" => {
                     #[allow(non_camel_case_types)]
                     struct TestNotifierSvc<T: Notifications>(pub Arc<T>);
-                    impl<
-                        T: Notifications,
-                    > tonic::server::UnaryService<super::NotifierRequest>
-                    for TestNotifierSvc<T> {
+                    impl<T: Notifications> tonic::server::UnaryService<super::NotifierRequest> for TestNotifierSvc<T> {
                         type Response = super::NotifierStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NotifierRequest>,
@@ -10408,23 +9909,18 @@ pub mod notifications_server {
                 "/swarmlet.v1.Notifications/InspectNotifier" => {
                     #[allow(non_camel_case_types)]
                     struct InspectNotifierSvc<T: Notifications>(pub Arc<T>);
-                    impl<
-                        T: Notifications,
-                    > tonic::server::UnaryService<super::NotifierRequest>
-                    for InspectNotifierSvc<T> {
+                    impl<T: Notifications> tonic::server::UnaryService<super::NotifierRequest>
+                        for InspectNotifierSvc<T>
+                    {
                         type Response = super::NotifierStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NotifierRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Notifications>::inspect_notifier(&inner, request)
-                                    .await
+                                <T as Notifications>::inspect_notifier(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -10451,25 +9947,19 @@ pub mod notifications_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -10504,10 +9994,7 @@ pub struct Proposal {
     pub format: u32,
     /// Why deciders proposed commands, by the positions of the commands. Only events contain this.
     #[prost(btree_map = "uint32, string", tag = "620")]
-    pub reasons: ::prost::alloc::collections::BTreeMap<
-        u32,
-        ::prost::alloc::string::String,
-    >,
+    pub reasons: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
 }
 /// One change. An unknown kind is decoded as absent, and the reader stops.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11173,10 +10660,10 @@ pub mod local_backups_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Backups of the cluster's state. Served only on the local socket, because a restore may create the node. A backup is
     /// one message: managers hold the whole state in memory anyway.
     #[derive(Debug, Clone)]
@@ -11217,14 +10704,13 @@ pub mod local_backups_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LocalBackupsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -11262,22 +10748,14 @@ pub mod local_backups_client {
         pub async fn show_backup_key(
             &mut self,
             request: impl tonic::IntoRequest<super::ShowBackupKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ShowBackupKeyResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ShowBackupKeyResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.LocalBackups/ShowBackupKey",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/ShowBackupKey");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "ShowBackupKey"));
@@ -11286,22 +10764,14 @@ pub mod local_backups_client {
         pub async fn save_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::SaveClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SaveClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::SaveClusterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.LocalBackups/SaveCluster",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/SaveCluster");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "SaveCluster"));
@@ -11310,46 +10780,32 @@ pub mod local_backups_client {
         pub async fn restore_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RestoreClusterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.LocalBackups/RestoreCluster",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/RestoreCluster");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "RestoreCluster"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.LocalBackups",
+                "RestoreCluster",
+            ));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_returning(
             &mut self,
             request: impl tonic::IntoRequest<super::ListReturningRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListReturningResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListReturningResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.LocalBackups/ListReturning",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/ListReturning");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "ListReturning"));
@@ -11364,7 +10820,7 @@ pub mod local_backups_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalBackupsServer.
@@ -11373,31 +10829,19 @@ pub mod local_backups_server {
         async fn show_backup_key(
             &self,
             request: tonic::Request<super::ShowBackupKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ShowBackupKeyResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ShowBackupKeyResponse>, tonic::Status>;
         async fn save_cluster(
             &self,
             request: tonic::Request<super::SaveClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SaveClusterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::SaveClusterResponse>, tonic::Status>;
         async fn restore_cluster(
             &self,
             request: tonic::Request<super::RestoreClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreClusterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RestoreClusterResponse>, tonic::Status>;
         async fn list_returning(
             &self,
             request: tonic::Request<super::ListReturningRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListReturningResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListReturningResponse>, tonic::Status>;
     }
     /// Backups of the cluster's state. Served only on the local socket, because a restore may create the node. A backup is
     /// one message: managers hold the whole state in memory anyway.
@@ -11422,10 +10866,7 @@ pub mod local_backups_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -11480,15 +10921,11 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/ShowBackupKey" => {
                     #[allow(non_camel_case_types)]
                     struct ShowBackupKeySvc<T: LocalBackups>(pub Arc<T>);
-                    impl<
-                        T: LocalBackups,
-                    > tonic::server::UnaryService<super::ShowBackupKeyRequest>
-                    for ShowBackupKeySvc<T> {
+                    impl<T: LocalBackups> tonic::server::UnaryService<super::ShowBackupKeyRequest>
+                        for ShowBackupKeySvc<T>
+                    {
                         type Response = super::ShowBackupKeyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ShowBackupKeyRequest>,
@@ -11525,15 +10962,9 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/SaveCluster" => {
                     #[allow(non_camel_case_types)]
                     struct SaveClusterSvc<T: LocalBackups>(pub Arc<T>);
-                    impl<
-                        T: LocalBackups,
-                    > tonic::server::UnaryService<super::SaveClusterRequest>
-                    for SaveClusterSvc<T> {
+                    impl<T: LocalBackups> tonic::server::UnaryService<super::SaveClusterRequest> for SaveClusterSvc<T> {
                         type Response = super::SaveClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SaveClusterRequest>,
@@ -11570,15 +11001,11 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/RestoreCluster" => {
                     #[allow(non_camel_case_types)]
                     struct RestoreClusterSvc<T: LocalBackups>(pub Arc<T>);
-                    impl<
-                        T: LocalBackups,
-                    > tonic::server::UnaryService<super::RestoreClusterRequest>
-                    for RestoreClusterSvc<T> {
+                    impl<T: LocalBackups> tonic::server::UnaryService<super::RestoreClusterRequest>
+                        for RestoreClusterSvc<T>
+                    {
                         type Response = super::RestoreClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RestoreClusterRequest>,
@@ -11615,15 +11042,11 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/ListReturning" => {
                     #[allow(non_camel_case_types)]
                     struct ListReturningSvc<T: LocalBackups>(pub Arc<T>);
-                    impl<
-                        T: LocalBackups,
-                    > tonic::server::UnaryService<super::ListReturningRequest>
-                    for ListReturningSvc<T> {
+                    impl<T: LocalBackups> tonic::server::UnaryService<super::ListReturningRequest>
+                        for ListReturningSvc<T>
+                    {
                         type Response = super::ListReturningResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListReturningRequest>,
@@ -11657,25 +11080,19 @@ pub mod local_backups_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -11704,10 +11121,10 @@ pub mod restores_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// How the manager that serves `LocalBackups` reaches the log. Only the leader answers.
     #[derive(Debug, Clone)]
     pub struct RestoresClient<T> {
@@ -11747,14 +11164,13 @@ pub mod restores_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RestoresClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -11792,22 +11208,13 @@ pub mod restores_client {
         pub async fn propose_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::ProposeRestoreRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ProposeRestoreResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ProposeRestoreResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Restores/ProposeRestore",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Restores/ProposeRestore");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Restores", "ProposeRestore"));
@@ -11822,7 +11229,7 @@ pub mod restores_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RestoresServer.
@@ -11831,10 +11238,7 @@ pub mod restores_server {
         async fn propose_restore(
             &self,
             request: tonic::Request<super::ProposeRestoreRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ProposeRestoreResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ProposeRestoreResponse>, tonic::Status>;
     }
     /// How the manager that serves `LocalBackups` reaches the log. Only the leader answers.
     #[derive(Debug)]
@@ -11858,10 +11262,7 @@ pub mod restores_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -11916,15 +11317,11 @@ pub mod restores_server {
                 "/swarmlet.v1.Restores/ProposeRestore" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeRestoreSvc<T: Restores>(pub Arc<T>);
-                    impl<
-                        T: Restores,
-                    > tonic::server::UnaryService<super::ProposeRestoreRequest>
-                    for ProposeRestoreSvc<T> {
+                    impl<T: Restores> tonic::server::UnaryService<super::ProposeRestoreRequest>
+                        for ProposeRestoreSvc<T>
+                    {
                         type Response = super::ProposeRestoreResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ProposeRestoreRequest>,
@@ -11958,25 +11355,19 @@ pub mod restores_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -12212,10 +11603,7 @@ pub struct Entries {
     #[prost(message, repeated, tag = "8")]
     pub platforms: ::prost::alloc::vec::Vec<Platform>,
     #[prost(btree_map = "string, uint64", tag = "9")]
-    pub generic: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u64,
-    >,
+    pub generic: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<Attachment>,
     #[prost(message, repeated, tag = "450")]
@@ -12371,6 +11759,8 @@ pub struct DeploymentStart {
     /// How long to wait for a node that can run the tasks.
     #[prost(uint64, tag = "3")]
     pub patience_ns: u64,
+    #[prost(message, optional, tag = "4")]
+    pub provenance: ::core::option::Option<Provenance>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -12686,6 +12076,9 @@ pub struct PlanResponse {
     pub cut_short: bool,
     #[prost(string, repeated, tag = "63")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The deployment that a rollback returns to.
+    #[prost(uint32, optional, tag = "64")]
+    pub restores: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanStep {
@@ -12804,10 +12197,10 @@ pub mod control_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Requests of the command line to the cluster. Every manager serves them on its local socket, and followers
     /// forward them to the leader. Callers over the network: only managers.
     #[derive(Debug, Clone)]
@@ -12848,14 +12241,13 @@ pub mod control_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ControlClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -12893,22 +12285,13 @@ pub mod control_client {
         pub async fn inspect_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::InspectClusterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/InspectCluster",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/InspectCluster");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "InspectCluster"));
@@ -12917,22 +12300,13 @@ pub mod control_client {
         pub async fn update_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UpdateClusterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/UpdateCluster",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateCluster");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateCluster"));
@@ -12941,22 +12315,12 @@ pub mod control_client {
         pub async fn list_nodes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListNodes",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListNodes");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListNodes"));
@@ -12965,22 +12329,13 @@ pub mod control_client {
         pub async fn update_node(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UpdateNodeResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/UpdateNode",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateNode");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateNode"));
@@ -12989,22 +12344,13 @@ pub mod control_client {
         pub async fn remove_node(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RemoveNodeResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RemoveNode",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveNode");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveNode"));
@@ -13013,22 +12359,13 @@ pub mod control_client {
         pub async fn create_service(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::CreateServiceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/CreateService",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/CreateService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "CreateService"));
@@ -13037,22 +12374,13 @@ pub mod control_client {
         pub async fn update_service(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UpdateServiceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/UpdateService",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateService"));
@@ -13061,22 +12389,13 @@ pub mod control_client {
         pub async fn rollback_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RollbackServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RollbackServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RollbackServiceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RollbackService",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RollbackService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RollbackService"));
@@ -13085,22 +12404,13 @@ pub mod control_client {
         pub async fn remove_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RemoveServiceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RemoveService",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveService"));
@@ -13110,22 +12420,14 @@ pub mod control_client {
         pub async fn rebalance_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RebalanceServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RebalanceServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RebalanceServiceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RebalanceService",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RebalanceService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RebalanceService"));
@@ -13134,22 +12436,13 @@ pub mod control_client {
         pub async fn list_services(
             &mut self,
             request: impl tonic::IntoRequest<super::ListServicesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListServicesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListServicesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListServices",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListServices");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListServices"));
@@ -13161,18 +12454,11 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ResolveImageRequest>,
         ) -> std::result::Result<tonic::Response<super::ImageAnswer>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ResolveImage",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ResolveImage");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ResolveImage"));
@@ -13183,18 +12469,11 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DeployRequest>,
         ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/Deploy",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/Deploy");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "Deploy"));
@@ -13205,42 +12484,42 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RollbackStackRequest>,
         ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RollbackStack",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RollbackStack");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RollbackStack"));
             self.inner.unary(req, path, codec).await
         }
+        /// The dry run of RollbackStack. It is no field of that call, because version 0.2 would ignore the field and roll back.
+        pub async fn plan_stack_rollback(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RollbackStackRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/PlanStackRollback");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "PlanStackRollback"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_deployments(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDeploymentsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeploymentsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListDeploymentsResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListDeployments",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListDeployments");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListDeployments"));
@@ -13251,41 +12530,26 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::JudgeRequest>,
         ) -> std::result::Result<tonic::Response<super::JudgeResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/Judge",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/Judge");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Control", "Judge"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "Judge"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn create_network(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::CreateNetworkResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/CreateNetwork",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/CreateNetwork");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "CreateNetwork"));
@@ -13294,22 +12558,13 @@ pub mod control_client {
         pub async fn remove_network(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RemoveNetworkResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RemoveNetwork",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveNetwork");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveNetwork"));
@@ -13318,22 +12573,13 @@ pub mod control_client {
         pub async fn list_networks(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNetworksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListNetworksResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListNetworks",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListNetworks");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListNetworks"));
@@ -13342,22 +12588,13 @@ pub mod control_client {
         pub async fn create_file(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateFileResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::CreateFileResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/CreateFile",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/CreateFile");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "CreateFile"));
@@ -13366,22 +12603,13 @@ pub mod control_client {
         pub async fn remove_file(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveFileResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RemoveFileResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RemoveFile",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveFile");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveFile"));
@@ -13391,22 +12619,13 @@ pub mod control_client {
         pub async fn update_file(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateFileResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UpdateFileResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/UpdateFile",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateFile");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateFile"));
@@ -13415,22 +12634,12 @@ pub mod control_client {
         pub async fn list_files(
             &mut self,
             request: impl tonic::IntoRequest<super::ListFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListFilesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListFilesResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListFiles",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListFiles");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListFiles"));
@@ -13439,22 +12648,13 @@ pub mod control_client {
         pub async fn list_volumes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListVolumesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListVolumesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListVolumes",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListVolumes");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListVolumes"));
@@ -13464,22 +12664,13 @@ pub mod control_client {
         pub async fn remove_volume(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RemoveVolumeResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RemoveVolume",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveVolume");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveVolume"));
@@ -13489,22 +12680,13 @@ pub mod control_client {
         pub async fn use_volume(
             &mut self,
             request: impl tonic::IntoRequest<super::VolumeCopyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VolumeCopyResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/UseVolume",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UseVolume");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UseVolume"));
@@ -13514,22 +12696,14 @@ pub mod control_client {
         pub async fn remove_volume_copy(
             &mut self,
             request: impl tonic::IntoRequest<super::VolumeCopyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VolumeCopyResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RemoveVolumeCopy",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveVolumeCopy");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveVolumeCopy"));
@@ -13539,22 +12713,13 @@ pub mod control_client {
         pub async fn require_volumes(
             &mut self,
             request: impl tonic::IntoRequest<super::RequireVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RequireVolumesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RequireVolumesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RequireVolumes",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RequireVolumes");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RequireVolumes"));
@@ -13563,22 +12728,14 @@ pub mod control_client {
         pub async fn list_certificates(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCertificatesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListCertificatesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListCertificatesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListCertificates",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListCertificates");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListCertificates"));
@@ -13588,22 +12745,14 @@ pub mod control_client {
         pub async fn renew_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::RenewCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RenewCertificateResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RenewCertificateResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/RenewCertificate",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RenewCertificate");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RenewCertificate"));
@@ -13613,22 +12762,13 @@ pub mod control_client {
         pub async fn set_authority(
             &mut self,
             request: impl tonic::IntoRequest<super::SetAuthorityRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetAuthorityResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::SetAuthorityResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/SetAuthority",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/SetAuthority");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "SetAuthority"));
@@ -13637,22 +12777,12 @@ pub mod control_client {
         pub async fn list_tasks(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTasksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTasksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListTasksResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/ListTasks",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListTasks");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListTasks"));
@@ -13666,18 +12796,11 @@ pub mod control_client {
             tonic::Response<tonic::codec::Streaming<super::WatchServiceResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/WatchService",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/WatchService");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "WatchService"));
@@ -13688,39 +12811,25 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PlanRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/Plan");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Control", "Plan"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Control", "Plan"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn join_token(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::JoinTokenResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::JoinTokenResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Control/JoinToken",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/JoinToken");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "JoinToken"));
@@ -13735,7 +12844,7 @@ pub mod control_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
@@ -13744,81 +12853,48 @@ pub mod control_server {
         async fn inspect_cluster(
             &self,
             request: tonic::Request<super::InspectClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectClusterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::InspectClusterResponse>, tonic::Status>;
         async fn update_cluster(
             &self,
             request: tonic::Request<super::UpdateClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateClusterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::UpdateClusterResponse>, tonic::Status>;
         async fn list_nodes(
             &self,
             request: tonic::Request<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status>;
         async fn update_node(
             &self,
             request: tonic::Request<super::UpdateNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateNodeResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::UpdateNodeResponse>, tonic::Status>;
         async fn remove_node(
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNodeResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RemoveNodeResponse>, tonic::Status>;
         async fn create_service(
             &self,
             request: tonic::Request<super::CreateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateServiceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::CreateServiceResponse>, tonic::Status>;
         async fn update_service(
             &self,
             request: tonic::Request<super::UpdateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateServiceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::UpdateServiceResponse>, tonic::Status>;
         async fn rollback_service(
             &self,
             request: tonic::Request<super::RollbackServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RollbackServiceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RollbackServiceResponse>, tonic::Status>;
         async fn remove_service(
             &self,
             request: tonic::Request<super::RemoveServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveServiceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RemoveServiceResponse>, tonic::Status>;
         /// Moves tasks to nodes that have fewer of them.
         async fn rebalance_service(
             &self,
             request: tonic::Request<super::RebalanceServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RebalanceServiceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RebalanceServiceResponse>, tonic::Status>;
         async fn list_services(
             &self,
             request: tonic::Request<super::ListServicesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListServicesResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListServicesResponse>, tonic::Status>;
         /// Asks a registry about an image. A client that changes many services asks first, once for each image, and sends the
         /// answers with its changes.
         async fn resolve_image(
@@ -13835,13 +12911,15 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::RollbackStackRequest>,
         ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status>;
+        /// The dry run of RollbackStack. It is no field of that call, because version 0.2 would ignore the field and roll back.
+        async fn plan_stack_rollback(
+            &self,
+            request: tonic::Request<super::RollbackStackRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status>;
         async fn list_deployments(
             &self,
             request: tonic::Request<super::ListDeploymentsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeploymentsResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListDeploymentsResponse>, tonic::Status>;
         /// Tells whether services, or those of a deployment, run as specified.
         async fn judge(
             &self,
@@ -13850,136 +12928,84 @@ pub mod control_server {
         async fn create_network(
             &self,
             request: tonic::Request<super::CreateNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNetworkResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::CreateNetworkResponse>, tonic::Status>;
         async fn remove_network(
             &self,
             request: tonic::Request<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNetworkResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RemoveNetworkResponse>, tonic::Status>;
         async fn list_networks(
             &self,
             request: tonic::Request<super::ListNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNetworksResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListNetworksResponse>, tonic::Status>;
         async fn create_file(
             &self,
             request: tonic::Request<super::CreateFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateFileResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::CreateFileResponse>, tonic::Status>;
         async fn remove_file(
             &self,
             request: tonic::Request<super::RemoveFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveFileResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RemoveFileResponse>, tonic::Status>;
         /// Replaces the labels of a secret or a config.
         async fn update_file(
             &self,
             request: tonic::Request<super::UpdateFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateFileResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::UpdateFileResponse>, tonic::Status>;
         async fn list_files(
             &self,
             request: tonic::Request<super::ListFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListFilesResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListFilesResponse>, tonic::Status>;
         async fn list_volumes(
             &self,
             request: tonic::Request<super::ListVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListVolumesResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListVolumesResponse>, tonic::Status>;
         /// Forgets which node has the data of a volume. The data stays on that node.
         async fn remove_volume(
             &self,
             request: tonic::Request<super::RemoveVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveVolumeResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RemoveVolumeResponse>, tonic::Status>;
         /// Makes the copy on a node the one that tasks use.
         async fn use_volume(
             &self,
             request: tonic::Request<super::VolumeCopyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VolumeCopyResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>;
         /// Asks a node to delete a copy that tasks do not use. The node's reports show the result.
         async fn remove_volume_copy(
             &self,
             request: tonic::Request<super::VolumeCopyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VolumeCopyResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>;
         /// Fails unless it is known where the data of external volumes is.
         async fn require_volumes(
             &self,
             request: tonic::Request<super::RequireVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RequireVolumesResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RequireVolumesResponse>, tonic::Status>;
         async fn list_certificates(
             &self,
             request: tonic::Request<super::ListCertificatesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListCertificatesResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListCertificatesResponse>, tonic::Status>;
         /// Makes the next order of a name due at once.
         async fn renew_certificate(
             &self,
             request: tonic::Request<super::RenewCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RenewCertificateResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RenewCertificateResponse>, tonic::Status>;
         /// Chooses where certificates are ordered. The leader first checks that the authority answers.
         async fn set_authority(
             &self,
             request: tonic::Request<super::SetAuthorityRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetAuthorityResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::SetAuthorityResponse>, tonic::Status>;
         async fn list_tasks(
             &self,
             request: tonic::Request<super::ListTasksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTasksResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ListTasksResponse>, tonic::Status>;
         /// Server streaming response type for the WatchService method.
         type WatchServiceStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchServiceResponse, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Sends the tasks of a service, and again after every change, for command lines of version 0.1.
         async fn watch_service(
             &self,
             request: tonic::Request<super::WatchServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::WatchServiceStream>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<Self::WatchServiceStream>, tonic::Status>;
         /// Predicts the effect of changes without writing anything.
         async fn plan(
             &self,
@@ -13988,10 +13014,7 @@ pub mod control_server {
         async fn join_token(
             &self,
             request: tonic::Request<super::JoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::JoinTokenResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::JoinTokenResponse>, tonic::Status>;
     }
     /// Requests of the command line to the cluster. Every manager serves them on its local socket, and followers
     /// forward them to the leader. Callers over the network: only managers.
@@ -14016,10 +13039,7 @@ pub mod control_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -14074,15 +13094,11 @@ pub mod control_server {
                 "/swarmlet.v1.Control/InspectCluster" => {
                     #[allow(non_camel_case_types)]
                     struct InspectClusterSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::InspectClusterRequest>
-                    for InspectClusterSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::InspectClusterRequest>
+                        for InspectClusterSvc<T>
+                    {
                         type Response = super::InspectClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InspectClusterRequest>,
@@ -14119,15 +13135,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateCluster" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateClusterSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateClusterRequest>
-                    for UpdateClusterSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::UpdateClusterRequest> for UpdateClusterSvc<T> {
                         type Response = super::UpdateClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateClusterRequest>,
@@ -14164,21 +13174,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListNodes" => {
                     #[allow(non_camel_case_types)]
                     struct ListNodesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListNodesRequest>
-                    for ListNodesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListNodesRequest> for ListNodesSvc<T> {
                         type Response = super::ListNodesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListNodesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_nodes(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::list_nodes(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14207,23 +13212,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateNode" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateNodeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateNodeRequest>
-                    for UpdateNodeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::UpdateNodeRequest> for UpdateNodeSvc<T> {
                         type Response = super::UpdateNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_node(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::update_node(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14252,23 +13250,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveNode" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveNodeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveNodeRequest>
-                    for RemoveNodeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RemoveNodeRequest> for RemoveNodeSvc<T> {
                         type Response = super::RemoveNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_node(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::remove_node(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14297,15 +13288,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/CreateService" => {
                     #[allow(non_camel_case_types)]
                     struct CreateServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateServiceRequest>
-                    for CreateServiceSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::CreateServiceRequest> for CreateServiceSvc<T> {
                         type Response = super::CreateServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateServiceRequest>,
@@ -14342,15 +13327,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateService" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateServiceRequest>
-                    for UpdateServiceSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::UpdateServiceRequest> for UpdateServiceSvc<T> {
                         type Response = super::UpdateServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateServiceRequest>,
@@ -14387,15 +13366,11 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RollbackService" => {
                     #[allow(non_camel_case_types)]
                     struct RollbackServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RollbackServiceRequest>
-                    for RollbackServiceSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RollbackServiceRequest>
+                        for RollbackServiceSvc<T>
+                    {
                         type Response = super::RollbackServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RollbackServiceRequest>,
@@ -14432,15 +13407,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveService" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveServiceRequest>
-                    for RemoveServiceSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RemoveServiceRequest> for RemoveServiceSvc<T> {
                         type Response = super::RemoveServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveServiceRequest>,
@@ -14477,15 +13446,11 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RebalanceService" => {
                     #[allow(non_camel_case_types)]
                     struct RebalanceServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RebalanceServiceRequest>
-                    for RebalanceServiceSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RebalanceServiceRequest>
+                        for RebalanceServiceSvc<T>
+                    {
                         type Response = super::RebalanceServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RebalanceServiceRequest>,
@@ -14522,23 +13487,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListServices" => {
                     #[allow(non_camel_case_types)]
                     struct ListServicesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListServicesRequest>
-                    for ListServicesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListServicesRequest> for ListServicesSvc<T> {
                         type Response = super::ListServicesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListServicesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_services(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::list_services(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14567,23 +13525,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ResolveImage" => {
                     #[allow(non_camel_case_types)]
                     struct ResolveImageSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ResolveImageRequest>
-                    for ResolveImageSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ResolveImageRequest> for ResolveImageSvc<T> {
                         type Response = super::ImageAnswer;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ResolveImageRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::resolve_image(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::resolve_image(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14612,21 +13563,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/Deploy" => {
                     #[allow(non_camel_case_types)]
                     struct DeploySvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::DeployRequest>
-                    for DeploySvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::DeployRequest> for DeploySvc<T> {
                         type Response = super::DeployResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeployRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::deploy(&inner, request).await
-                            };
+                            let fut = async move { <T as Control>::deploy(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14655,15 +13600,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RollbackStack" => {
                     #[allow(non_camel_case_types)]
                     struct RollbackStackSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RollbackStackRequest>
-                    for RollbackStackSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RollbackStackRequest> for RollbackStackSvc<T> {
                         type Response = super::DeployResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RollbackStackRequest>,
@@ -14697,18 +13636,55 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/swarmlet.v1.Control/PlanStackRollback" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanStackRollbackSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::RollbackStackRequest>
+                        for PlanStackRollbackSvc<T>
+                    {
+                        type Response = super::PlanResponse;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RollbackStackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::plan_stack_rollback(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanStackRollbackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/swarmlet.v1.Control/ListDeployments" => {
                     #[allow(non_camel_case_types)]
                     struct ListDeploymentsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListDeploymentsRequest>
-                    for ListDeploymentsSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListDeploymentsRequest>
+                        for ListDeploymentsSvc<T>
+                    {
                         type Response = super::ListDeploymentsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListDeploymentsRequest>,
@@ -14745,21 +13721,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/Judge" => {
                     #[allow(non_camel_case_types)]
                     struct JudgeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::JudgeRequest>
-                    for JudgeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::JudgeRequest> for JudgeSvc<T> {
                         type Response = super::JudgeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::JudgeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::judge(&inner, request).await
-                            };
+                            let fut = async move { <T as Control>::judge(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14788,15 +13758,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/CreateNetwork" => {
                     #[allow(non_camel_case_types)]
                     struct CreateNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateNetworkRequest>
-                    for CreateNetworkSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::CreateNetworkRequest> for CreateNetworkSvc<T> {
                         type Response = super::CreateNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateNetworkRequest>,
@@ -14833,15 +13797,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveNetwork" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveNetworkRequest>
-                    for RemoveNetworkSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RemoveNetworkRequest> for RemoveNetworkSvc<T> {
                         type Response = super::RemoveNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveNetworkRequest>,
@@ -14878,23 +13836,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListNetworks" => {
                     #[allow(non_camel_case_types)]
                     struct ListNetworksSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListNetworksRequest>
-                    for ListNetworksSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListNetworksRequest> for ListNetworksSvc<T> {
                         type Response = super::ListNetworksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListNetworksRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_networks(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::list_networks(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14923,23 +13874,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/CreateFile" => {
                     #[allow(non_camel_case_types)]
                     struct CreateFileSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateFileRequest>
-                    for CreateFileSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::CreateFileRequest> for CreateFileSvc<T> {
                         type Response = super::CreateFileResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateFileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_file(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::create_file(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -14968,23 +13912,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveFile" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveFileSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveFileRequest>
-                    for RemoveFileSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RemoveFileRequest> for RemoveFileSvc<T> {
                         type Response = super::RemoveFileResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveFileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_file(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::remove_file(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15013,23 +13950,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateFile" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateFileSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateFileRequest>
-                    for UpdateFileSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::UpdateFileRequest> for UpdateFileSvc<T> {
                         type Response = super::UpdateFileResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateFileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_file(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::update_file(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15058,21 +13988,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListFiles" => {
                     #[allow(non_camel_case_types)]
                     struct ListFilesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListFilesRequest>
-                    for ListFilesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListFilesRequest> for ListFilesSvc<T> {
                         type Response = super::ListFilesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListFilesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_files(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::list_files(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15101,23 +14026,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListVolumes" => {
                     #[allow(non_camel_case_types)]
                     struct ListVolumesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListVolumesRequest>
-                    for ListVolumesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListVolumesRequest> for ListVolumesSvc<T> {
                         type Response = super::ListVolumesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListVolumesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_volumes(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::list_volumes(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15146,23 +14064,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveVolume" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveVolumeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveVolumeRequest>
-                    for RemoveVolumeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RemoveVolumeRequest> for RemoveVolumeSvc<T> {
                         type Response = super::RemoveVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveVolumeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_volume(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::remove_volume(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15191,23 +14102,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UseVolume" => {
                     #[allow(non_camel_case_types)]
                     struct UseVolumeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::VolumeCopyRequest>
-                    for UseVolumeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::VolumeCopyRequest> for UseVolumeSvc<T> {
                         type Response = super::VolumeCopyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::VolumeCopyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::use_volume(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::use_volume(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15236,15 +14140,9 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveVolumeCopy" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveVolumeCopySvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::VolumeCopyRequest>
-                    for RemoveVolumeCopySvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::VolumeCopyRequest> for RemoveVolumeCopySvc<T> {
                         type Response = super::VolumeCopyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::VolumeCopyRequest>,
@@ -15281,15 +14179,11 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RequireVolumes" => {
                     #[allow(non_camel_case_types)]
                     struct RequireVolumesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RequireVolumesRequest>
-                    for RequireVolumesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RequireVolumesRequest>
+                        for RequireVolumesSvc<T>
+                    {
                         type Response = super::RequireVolumesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RequireVolumesRequest>,
@@ -15326,15 +14220,11 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListCertificates" => {
                     #[allow(non_camel_case_types)]
                     struct ListCertificatesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListCertificatesRequest>
-                    for ListCertificatesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListCertificatesRequest>
+                        for ListCertificatesSvc<T>
+                    {
                         type Response = super::ListCertificatesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListCertificatesRequest>,
@@ -15371,15 +14261,11 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RenewCertificate" => {
                     #[allow(non_camel_case_types)]
                     struct RenewCertificateSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RenewCertificateRequest>
-                    for RenewCertificateSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::RenewCertificateRequest>
+                        for RenewCertificateSvc<T>
+                    {
                         type Response = super::RenewCertificateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RenewCertificateRequest>,
@@ -15416,23 +14302,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/SetAuthority" => {
                     #[allow(non_camel_case_types)]
                     struct SetAuthoritySvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::SetAuthorityRequest>
-                    for SetAuthoritySvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::SetAuthorityRequest> for SetAuthoritySvc<T> {
                         type Response = super::SetAuthorityResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetAuthorityRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::set_authority(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::set_authority(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15461,21 +14340,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListTasks" => {
                     #[allow(non_camel_case_types)]
                     struct ListTasksSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListTasksRequest>
-                    for ListTasksSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListTasksRequest> for ListTasksSvc<T> {
                         type Response = super::ListTasksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTasksRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_tasks(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::list_tasks(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15504,24 +14378,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/WatchService" => {
                     #[allow(non_camel_case_types)]
                     struct WatchServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::ServerStreamingService<super::WatchServiceRequest>
-                    for WatchServiceSvc<T> {
+                    impl<T: Control>
+                        tonic::server::ServerStreamingService<super::WatchServiceRequest>
+                        for WatchServiceSvc<T>
+                    {
                         type Response = super::WatchServiceResponse;
                         type ResponseStream = T::WatchServiceStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::WatchServiceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::watch_service(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::watch_service(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15550,21 +14421,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/Plan" => {
                     #[allow(non_camel_case_types)]
                     struct PlanSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::PlanRequest>
-                    for PlanSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::PlanRequest> for PlanSvc<T> {
                         type Response = super::PlanResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PlanRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::plan(&inner, request).await
-                            };
+                            let fut = async move { <T as Control>::plan(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15593,21 +14458,16 @@ pub mod control_server {
                 "/swarmlet.v1.Control/JoinToken" => {
                     #[allow(non_camel_case_types)]
                     struct JoinTokenSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::JoinTokenRequest>
-                    for JoinTokenSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::JoinTokenRequest> for JoinTokenSvc<T> {
                         type Response = super::JoinTokenResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::JoinTokenRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::join_token(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Control>::join_token(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -15633,25 +14493,19 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -15758,10 +14612,10 @@ pub mod events_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// What happened to the cluster, and why. Every manager answers from its own replica, without a leader. Callers:
     /// managers.
     #[derive(Debug, Clone)]
@@ -15802,14 +14656,13 @@ pub mod events_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             EventsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -15852,18 +14705,11 @@ pub mod events_client {
             tonic::Response<tonic::codec::Streaming<super::ReadEventsResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Events/ReadEvents",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Events/ReadEvents");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Events", "ReadEvents"));
@@ -15878,7 +14724,7 @@ pub mod events_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EventsServer.
@@ -15887,8 +14733,7 @@ pub mod events_server {
         /// Server streaming response type for the ReadEvents method.
         type ReadEventsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReadEventsResponse, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Sends the events that the manager has kept, and new ones if the client follows.
         async fn read_events(
@@ -15919,10 +14764,7 @@ pub mod events_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -15977,24 +14819,20 @@ pub mod events_server {
                 "/swarmlet.v1.Events/ReadEvents" => {
                     #[allow(non_camel_case_types)]
                     struct ReadEventsSvc<T: Events>(pub Arc<T>);
-                    impl<
-                        T: Events,
-                    > tonic::server::ServerStreamingService<super::ReadEventsRequest>
-                    for ReadEventsSvc<T> {
+                    impl<T: Events> tonic::server::ServerStreamingService<super::ReadEventsRequest>
+                        for ReadEventsSvc<T>
+                    {
                         type Response = super::ReadEventsResponse;
                         type ResponseStream = T::ReadEventsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadEventsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Events>::read_events(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Events>::read_events(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16020,25 +14858,19 @@ pub mod events_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -16160,10 +14992,10 @@ pub mod images_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// The images that the cluster stores. Followers forward calls to the leader. Callers: managers. `swarmlet_proto::blobs`
     /// has the client of a push.
     #[derive(Debug, Clone)]
@@ -16204,14 +15036,13 @@ pub mod images_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ImagesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -16251,18 +15082,11 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BlobOffers>,
         ) -> std::result::Result<tonic::Response<super::BlobNames>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Images/OfferBlobs",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/OfferBlobs");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "OfferBlobs"));
@@ -16273,18 +15097,11 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NamedImage>,
         ) -> std::result::Result<tonic::Response<super::ImagePut>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Images/PutImage",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/PutImage");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "PutImage"));
@@ -16294,18 +15111,11 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ListImagesRequest>,
         ) -> std::result::Result<tonic::Response<super::ImageList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Images/ListImages",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/ListImages");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "ListImages"));
@@ -16316,18 +15126,11 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveImageRequest>,
         ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Images/RemoveImage",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/RemoveImage");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "RemoveImage"));
@@ -16338,18 +15141,11 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PruneImagesRequest>,
         ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Images/PruneImages",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/PruneImages");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "PruneImages"));
@@ -16360,18 +15156,11 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BlobCopy>,
         ) -> std::result::Result<tonic::Response<super::CopyRecorded>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Images/RecordCopy",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/RecordCopy");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "RecordCopy"));
@@ -16386,7 +15175,7 @@ pub mod images_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
@@ -16445,10 +15234,7 @@ pub mod images_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -16503,21 +15289,16 @@ pub mod images_server {
                 "/swarmlet.v1.Images/OfferBlobs" => {
                     #[allow(non_camel_case_types)]
                     struct OfferBlobsSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::BlobOffers>
-                    for OfferBlobsSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::BlobOffers> for OfferBlobsSvc<T> {
                         type Response = super::BlobNames;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BlobOffers>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::offer_blobs(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Images>::offer_blobs(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16546,21 +15327,16 @@ pub mod images_server {
                 "/swarmlet.v1.Images/PutImage" => {
                     #[allow(non_camel_case_types)]
                     struct PutImageSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::NamedImage>
-                    for PutImageSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::NamedImage> for PutImageSvc<T> {
                         type Response = super::ImagePut;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NamedImage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::put_image(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Images>::put_image(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16589,21 +15365,16 @@ pub mod images_server {
                 "/swarmlet.v1.Images/ListImages" => {
                     #[allow(non_camel_case_types)]
                     struct ListImagesSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::ListImagesRequest>
-                    for ListImagesSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::ListImagesRequest> for ListImagesSvc<T> {
                         type Response = super::ImageList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListImagesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::list_images(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Images>::list_images(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16632,23 +15403,16 @@ pub mod images_server {
                 "/swarmlet.v1.Images/RemoveImage" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveImageSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::RemoveImageRequest>
-                    for RemoveImageSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::RemoveImageRequest> for RemoveImageSvc<T> {
                         type Response = super::RemovedImages;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveImageRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::remove_image(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Images>::remove_image(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16677,23 +15441,16 @@ pub mod images_server {
                 "/swarmlet.v1.Images/PruneImages" => {
                     #[allow(non_camel_case_types)]
                     struct PruneImagesSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::PruneImagesRequest>
-                    for PruneImagesSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::PruneImagesRequest> for PruneImagesSvc<T> {
                         type Response = super::RemovedImages;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PruneImagesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::prune_images(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Images>::prune_images(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16722,21 +15479,16 @@ pub mod images_server {
                 "/swarmlet.v1.Images/RecordCopy" => {
                     #[allow(non_camel_case_types)]
                     struct RecordCopySvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::BlobCopy>
-                    for RecordCopySvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::BlobCopy> for RecordCopySvc<T> {
                         type Response = super::CopyRecorded;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BlobCopy>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::record_copy(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Images>::record_copy(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -16762,25 +15514,19 @@ pub mod images_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -16809,10 +15555,10 @@ pub mod blob_data_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// The contents of blobs. Every manager handles these calls itself. A body has the format of `swarmlet_proto::blobs`.
     #[derive(Debug, Clone)]
     pub struct BlobDataClient<T> {
@@ -16852,14 +15598,13 @@ pub mod blob_data_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BlobDataClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -16903,18 +15648,11 @@ pub mod blob_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BlobData/Upload",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/Upload");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Upload"));
@@ -16928,18 +15666,11 @@ pub mod blob_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BlobData/Download",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/Download");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Download"));
@@ -16950,18 +15681,11 @@ pub mod blob_data_client {
             &mut self,
             request: impl tonic::IntoRequest<super::FetchBlobRequest>,
         ) -> std::result::Result<tonic::Response<super::BlobFetched>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BlobData/Fetch",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/Fetch");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Fetch"));
@@ -16972,18 +15696,11 @@ pub mod blob_data_client {
             &mut self,
             request: impl tonic::IntoRequest<super::HandOverRequest>,
         ) -> std::result::Result<tonic::Response<super::HandedOver>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.BlobData/HandOver",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/HandOver");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "HandOver"));
@@ -16998,7 +15715,7 @@ pub mod blob_data_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BlobDataServer.
@@ -17007,8 +15724,7 @@ pub mod blob_data_server {
         /// Server streaming response type for the Upload method.
         type UploadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Takes a `BlobOffer`, and answers with a `BlobReply`. Unless that is complete, the client sends the remaining chunks as
         /// a body. An `Uploaded` follows once the copies are made. Callers: managers.
@@ -17019,8 +15735,7 @@ pub mod blob_data_server {
         /// Server streaming response type for the Download method.
         type DownloadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Takes a `BlobPart`, and answers with a body. Callers: managers.
         async fn download(
@@ -17060,10 +15775,7 @@ pub mod blob_data_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -17118,22 +15830,17 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/Upload" => {
                     #[allow(non_camel_case_types)]
                     struct UploadSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame>
-                    for UploadSvc<T> {
+                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame> for UploadSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::UploadStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BlobData>::upload(&inner, request).await
-                            };
+                            let fut = async move { <T as BlobData>::upload(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -17162,22 +15869,18 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/Download" => {
                     #[allow(non_camel_case_types)]
                     struct DownloadSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame>
-                    for DownloadSvc<T> {
+                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame> for DownloadSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::DownloadStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BlobData>::download(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as BlobData>::download(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -17206,23 +15909,15 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/Fetch" => {
                     #[allow(non_camel_case_types)]
                     struct FetchSvc<T: BlobData>(pub Arc<T>);
-                    impl<
-                        T: BlobData,
-                    > tonic::server::UnaryService<super::FetchBlobRequest>
-                    for FetchSvc<T> {
+                    impl<T: BlobData> tonic::server::UnaryService<super::FetchBlobRequest> for FetchSvc<T> {
                         type Response = super::BlobFetched;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FetchBlobRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BlobData>::fetch(&inner, request).await
-                            };
+                            let fut = async move { <T as BlobData>::fetch(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -17251,21 +15946,16 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/HandOver" => {
                     #[allow(non_camel_case_types)]
                     struct HandOverSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::UnaryService<super::HandOverRequest>
-                    for HandOverSvc<T> {
+                    impl<T: BlobData> tonic::server::UnaryService<super::HandOverRequest> for HandOverSvc<T> {
                         type Response = super::HandedOver;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::HandOverRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BlobData>::hand_over(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as BlobData>::hand_over(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -17291,25 +15981,19 @@ pub mod blob_data_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -17358,10 +16042,10 @@ pub mod notices_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// What hosts know about their own future. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug, Clone)]
     pub struct NoticesClient<T> {
@@ -17401,14 +16085,13 @@ pub mod notices_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NoticesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -17447,22 +16130,12 @@ pub mod notices_client {
         pub async fn announce(
             &mut self,
             request: impl tonic::IntoRequest<super::AnnounceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AnnounceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::AnnounceResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Notices/Announce",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Notices/Announce");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Notices", "Announce"));
@@ -17477,7 +16150,7 @@ pub mod notices_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NoticesServer.
@@ -17487,10 +16160,7 @@ pub mod notices_server {
         async fn announce(
             &self,
             request: tonic::Request<super::AnnounceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AnnounceResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::AnnounceResponse>, tonic::Status>;
     }
     /// What hosts know about their own future. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug)]
@@ -17514,10 +16184,7 @@ pub mod notices_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -17572,21 +16239,16 @@ pub mod notices_server {
                 "/swarmlet.v1.Notices/Announce" => {
                     #[allow(non_camel_case_types)]
                     struct AnnounceSvc<T: Notices>(pub Arc<T>);
-                    impl<T: Notices> tonic::server::UnaryService<super::AnnounceRequest>
-                    for AnnounceSvc<T> {
+                    impl<T: Notices> tonic::server::UnaryService<super::AnnounceRequest> for AnnounceSvc<T> {
                         type Response = super::AnnounceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AnnounceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Notices>::announce(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Notices>::announce(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -17612,25 +16274,19 @@ pub mod notices_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -17748,10 +16404,10 @@ pub mod raft_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Raft between managers. Callers: managers. Only the raft module encodes and decodes the bodies, because only it
     /// knows the consensus library.
     #[derive(Debug, Clone)]
@@ -17784,22 +16440,18 @@ pub mod raft_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> RaftClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> RaftClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RaftClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -17838,18 +16490,14 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Append");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Append"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Append"));
             self.inner.unary(req, path, codec).await
         }
         /// Asks whether a manager would vote for the caller, without changing anything. A manager does this before it
@@ -17858,18 +16506,14 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/PreVote");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "PreVote"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Raft", "PreVote"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the hash of the state after an entry, or a part of that state.
@@ -17877,18 +16521,14 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Compare");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Compare"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Compare"));
             self.inner.unary(req, path, codec).await
         }
         /// The leader asks another manager to start an election and become leader.
@@ -17896,58 +16536,42 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Raft/TakeOver",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/TakeOver");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "TakeOver"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Raft", "TakeOver"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn vote(
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Vote");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Vote"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Vote"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Raft/Snapshot",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Snapshot");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Snapshot"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Snapshot"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -17959,7 +16583,7 @@ pub mod raft_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
@@ -18017,10 +16641,7 @@ pub mod raft_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -18075,21 +16696,15 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Append" => {
                     #[allow(non_camel_case_types)]
                     struct AppendSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
-                    for AppendSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for AppendSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::append(&inner, request).await
-                            };
+                            let fut = async move { <T as Raft>::append(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18118,21 +16733,15 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/PreVote" => {
                     #[allow(non_camel_case_types)]
                     struct PreVoteSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
-                    for PreVoteSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for PreVoteSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::pre_vote(&inner, request).await
-                            };
+                            let fut = async move { <T as Raft>::pre_vote(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18161,21 +16770,15 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Compare" => {
                     #[allow(non_camel_case_types)]
                     struct CompareSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
-                    for CompareSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for CompareSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::compare(&inner, request).await
-                            };
+                            let fut = async move { <T as Raft>::compare(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18204,21 +16807,15 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/TakeOver" => {
                     #[allow(non_camel_case_types)]
                     struct TakeOverSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
-                    for TakeOverSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for TakeOverSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::take_over(&inner, request).await
-                            };
+                            let fut = async move { <T as Raft>::take_over(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18247,21 +16844,15 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Vote" => {
                     #[allow(non_camel_case_types)]
                     struct VoteSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
-                    for VoteSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for VoteSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::vote(&inner, request).await
-                            };
+                            let fut = async move { <T as Raft>::vote(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18290,21 +16881,15 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Snapshot" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
-                    for SnapshotSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for SnapshotSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::snapshot(&inner, request).await
-                            };
+                            let fut = async move { <T as Raft>::snapshot(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18330,25 +16915,19 @@ pub mod raft_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -18377,10 +16956,10 @@ pub mod peer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Other communication between managers. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
@@ -18412,22 +16991,18 @@ pub mod peer_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> PeerClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PeerClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PeerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -18467,18 +17042,14 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/Report");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Peer", "Report"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Peer", "Report"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the version of the state for a linearizable read. A follower needs it before it starts a session: an
@@ -18486,22 +17057,13 @@ pub mod peer_client {
         pub async fn read_version(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadVersionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadVersionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ReadVersionResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Peer/ReadVersion",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/ReadVersion");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Peer", "ReadVersion"));
@@ -18511,46 +17073,28 @@ pub mod peer_client {
         pub async fn add_voter(
             &mut self,
             request: impl tonic::IntoRequest<super::AddVoterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AddVoterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::AddVoterResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Peer/AddVoter",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/AddVoter");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Peer", "AddVoter"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Peer", "AddVoter"));
             self.inner.unary(req, path, codec).await
         }
         /// Removes the calling manager from the voters before it leaves.
         pub async fn remove_voter(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveVoterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveVoterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RemoveVoterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.Peer/RemoveVoter",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/RemoveVoter");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Peer", "RemoveVoter"));
@@ -18565,7 +17109,7 @@ pub mod peer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
@@ -18581,26 +17125,17 @@ pub mod peer_server {
         async fn read_version(
             &self,
             request: tonic::Request<super::ReadVersionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadVersionResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::ReadVersionResponse>, tonic::Status>;
         /// Makes a manager that has joined and accepts calls a voter. Returns once it is one.
         async fn add_voter(
             &self,
             request: tonic::Request<super::AddVoterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AddVoterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::AddVoterResponse>, tonic::Status>;
         /// Removes the calling manager from the voters before it leaves.
         async fn remove_voter(
             &self,
             request: tonic::Request<super::RemoveVoterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveVoterResponse>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::RemoveVoterResponse>, tonic::Status>;
     }
     /// Other communication between managers. Callers: managers.
     #[derive(Debug)]
@@ -18624,10 +17159,7 @@ pub mod peer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -18682,21 +17214,15 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/Report" => {
                     #[allow(non_camel_case_types)]
                     struct ReportSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ReportRequest>
-                    for ReportSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ReportRequest> for ReportSvc<T> {
                         type Response = super::ReportResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReportRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::report(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::report(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18725,21 +17251,16 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/ReadVersion" => {
                     #[allow(non_camel_case_types)]
                     struct ReadVersionSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ReadVersionRequest>
-                    for ReadVersionSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ReadVersionRequest> for ReadVersionSvc<T> {
                         type Response = super::ReadVersionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadVersionRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::read_version(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Peer>::read_version(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18768,21 +17289,15 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/AddVoter" => {
                     #[allow(non_camel_case_types)]
                     struct AddVoterSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::AddVoterRequest>
-                    for AddVoterSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::AddVoterRequest> for AddVoterSvc<T> {
                         type Response = super::AddVoterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AddVoterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::add_voter(&inner, request).await
-                            };
+                            let fut = async move { <T as Peer>::add_voter(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18811,21 +17326,16 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/RemoveVoter" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveVoterSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::RemoveVoterRequest>
-                    for RemoveVoterSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::RemoveVoterRequest> for RemoveVoterSvc<T> {
                         type Response = super::RemoveVoterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveVoterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::remove_voter(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as Peer>::remove_voter(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -18851,25 +17361,19 @@ pub mod peer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }
@@ -18981,10 +17485,10 @@ pub mod volume_data_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Backups, restores and moves of volumes. Every manager handles these calls itself. The client's first message is the
     /// request. The manager sends `VolumeProgress` messages, of which the last has `done` or `question`, or it fails.
     #[derive(Debug, Clone)]
@@ -19025,14 +17529,13 @@ pub mod volume_data_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             VolumeDataClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -19075,18 +17578,11 @@ pub mod volume_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.VolumeData/BackUp",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/BackUp");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "BackUp"));
@@ -19100,18 +17596,11 @@ pub mod volume_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.VolumeData/Restore",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/Restore");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Restore"));
@@ -19125,18 +17614,11 @@ pub mod volume_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.VolumeData/Relocate",
-            );
+            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/Relocate");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Relocate"));
@@ -19146,25 +17628,18 @@ pub mod volume_data_client {
         pub async fn propose_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::Command>,
-        ) -> std::result::Result<
-            tonic::Response<super::OperationProposed>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::OperationProposed>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarmlet.v1.VolumeData/ProposeOperation",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/ProposeOperation");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "ProposeOperation"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "swarmlet.v1.VolumeData",
+                "ProposeOperation",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -19176,7 +17651,7 @@ pub mod volume_data_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value,
+        clippy::let_unit_value
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with VolumeDataServer.
@@ -19185,8 +17660,7 @@ pub mod volume_data_server {
         /// Server streaming response type for the BackUp method.
         type BackUpStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Takes a `BackUpVolumeRequest`. Without a location, the manager sends the backup as a body.
         async fn back_up(
@@ -19196,8 +17670,7 @@ pub mod volume_data_server {
         /// Server streaming response type for the Restore method.
         type RestoreStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Takes a `RestoreVolumeRequest`. Without a location, the client then sends the backup as a body.
         async fn restore(
@@ -19207,8 +17680,7 @@ pub mod volume_data_server {
         /// Server streaming response type for the Relocate method.
         type RelocateStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            >
-            + std::marker::Send
+            > + std::marker::Send
             + 'static;
         /// Takes a `MoveVolumeRequest`. The move continues if the client disconnects.
         async fn relocate(
@@ -19219,10 +17691,7 @@ pub mod volume_data_server {
         async fn propose_operation(
             &self,
             request: tonic::Request<super::Command>,
-        ) -> std::result::Result<
-            tonic::Response<super::OperationProposed>,
-            tonic::Status,
-        >;
+        ) -> std::result::Result<tonic::Response<super::OperationProposed>, tonic::Status>;
     }
     /// Backups, restores and moves of volumes. Every manager handles these calls itself. The client's first message is the
     /// request. The manager sends `VolumeProgress` messages, of which the last has `done` or `question`, or it fails.
@@ -19247,10 +17716,7 @@ pub mod volume_data_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -19305,22 +17771,18 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/BackUp" => {
                     #[allow(non_camel_case_types)]
                     struct BackUpSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
-                    for BackUpSvc<T> {
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame> for BackUpSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::BackUpStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as VolumeData>::back_up(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as VolumeData>::back_up(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -19349,22 +17811,18 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/Restore" => {
                     #[allow(non_camel_case_types)]
                     struct RestoreSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
-                    for RestoreSvc<T> {
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame> for RestoreSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::RestoreStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as VolumeData>::restore(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as VolumeData>::restore(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -19393,22 +17851,18 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/Relocate" => {
                     #[allow(non_camel_case_types)]
                     struct RelocateSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
-                    for RelocateSvc<T> {
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame> for RelocateSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::RelocateStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as VolumeData>::relocate(&inner, request).await
-                            };
+                            let fut =
+                                async move { <T as VolumeData>::relocate(&inner, request).await };
                             Box::pin(fut)
                         }
                     }
@@ -19437,13 +17891,9 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/ProposeOperation" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeOperationSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::UnaryService<super::Command>
-                    for ProposeOperationSvc<T> {
+                    impl<T: VolumeData> tonic::server::UnaryService<super::Command> for ProposeOperationSvc<T> {
                         type Response = super::OperationProposed;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::Command>,
@@ -19477,25 +17927,19 @@ pub mod volume_data_server {
                     };
                     Box::pin(fut)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Box::pin(async move {
+                    let mut response = http::Response::new(tonic::body::Body::default());
+                    let headers = response.headers_mut();
+                    headers.insert(
+                        tonic::Status::GRPC_STATUS,
+                        (tonic::Code::Unimplemented as i32).into(),
+                    );
+                    headers.insert(
+                        http::header::CONTENT_TYPE,
+                        tonic::metadata::GRPC_CONTENT_TYPE,
+                    );
+                    Ok(response)
+                }),
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::output::{print, title};
 use crate::progress::{self, Ended, Failed};
 
 /// The exit code after Ctrl-C, as in a shell. The verdict is unknown, so it must not be 0.
-pub(super) const INTERRUPTED: u8 = 130;
+pub(crate) const INTERRUPTED: u8 = 130;
 
 /// Prints the changes of a deployment that has started, and waits for its verdict. `services` are the names in the files.
 ///
@@ -30,10 +30,22 @@ pub(crate) async fn follow(
 ) -> Result<ExitCode> {
     let deployment = progress::look(client, id).await?;
     report_changes(&deployment, services)?;
+    wait(&deployment, flags, client).await
+}
+
+/// Waits for the verdict on a deployment, and for the rollback that follows it.
+///
+/// # Errors
+/// As [`follow`].
+pub(crate) async fn wait(
+    deployment: &Deployment,
+    flags: &WaitFlags,
+    client: &Client,
+) -> Result<ExitCode> {
     if flags.detach {
         return Ok(ExitCode::SUCCESS);
     }
-    let Some(ended) = progress::follow_deployment(client, &deployment, flags).await? else {
+    let Some(ended) = progress::follow_deployment(client, deployment, flags).await? else {
         return Ok(ExitCode::from(INTERRUPTED));
     };
     let Ended {

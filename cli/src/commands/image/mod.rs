@@ -11,7 +11,7 @@ pub(super) mod stack;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use swarmlet_core::model::{ImageReference, Platform, RuntimeKind};
+use swarmlet_core::model::{ImageReference, Platform, RuntimeKind, StackBuild};
 use swarmlet_proto::blobs;
 use swarmlet_proto::clock::now;
 use swarmlet_proto::v1;
@@ -95,7 +95,7 @@ async fn push(args: &ImagePushArgs, client: &Client) -> Result<()> {
         let stored = engine::send(&docker, &tagged, &machines, &meter, client).await;
         drop(meter);
         let stored = stored.with_context(|| format!("cannot push {name}"))?;
-        register(name, &stored, "", client).await?;
+        register(name, &stored, None, "", client).await?;
         let others = machines
             .iter()
             .filter(|one| stored.content.variant_for(one).is_none());
@@ -109,8 +109,14 @@ async fn push(args: &ImagePushArgs, client: &Client) -> Result<()> {
 }
 
 /// Gives an image its name, and reports that. Returns the reference of this version.
-async fn register(name: &str, stored: &Stored, before: &str, client: &Client) -> Result<String> {
-    let registered = blobs::register(&client.channel(), name, &stored.content).await;
+async fn register(
+    name: &str,
+    stored: &Stored,
+    built_by: Option<&StackBuild>,
+    before: &str,
+    client: &Client,
+) -> Result<String> {
+    let registered = blobs::register(&client.channel(), name, &stored.content, built_by).await;
     let registered = registered.with_context(|| format!("cannot store {name}"))?;
     for warning in stored.warnings.iter().collect::<BTreeSet<_>>() {
         eprintln!("warning: {warning}");

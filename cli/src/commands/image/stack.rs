@@ -12,7 +12,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use swarmlet_compose::{Build, BuildContext, Service, Stack};
-use swarmlet_core::model::{ImageReference, Node, NodeId, Platform, RuntimeKind};
+use swarmlet_core::model::{ImageReference, Node, NodeId, Platform, RuntimeKind, StackBuild};
 use swarmlet_core::scheduler::suits;
 
 use super::engine::{self, Stored};
@@ -38,6 +38,7 @@ struct Wanted<'a> {
 /// A build or a transfer has failed. No service and no name of an image has changed.
 pub(crate) async fn build(
     stack: &mut Stack,
+    built_by: Option<&StackBuild>,
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<BTreeSet<String>> {
@@ -58,7 +59,7 @@ pub(crate) async fn build(
     let wanted = wanted(&parts, &is_asked, &nodes)?;
     let references = match args.plan.dry_run {
         true => assume_unchanged(&wanted, client).await?,
-        false => build_all(&wanted, args, client).await?,
+        false => build_all(&wanted, built_by, args, client).await?,
     };
     let tasks = stack.services.iter_mut().map(|one| &mut one.spec.task);
     for (container, part) in tasks.flat_map(|task| &mut task.containers).zip(&parts) {
@@ -253,6 +254,7 @@ async fn assume_unchanged(wanted: &[Wanted<'_>], client: &Client) -> Result<Vec<
 /// Returns the reference of each image.
 async fn build_all(
     wanted: &[Wanted<'_>],
+    built_by: Option<&StackBuild>,
     args: &StackDeployArgs,
     client: &Client,
 ) -> Result<Vec<String>> {
@@ -316,7 +318,7 @@ async fn build_all(
     let mut references = Vec::new();
     for (one, stored) in wanted.iter().zip(&stored) {
         let built = format!("built in {:.0} s; ", stored.build_time.as_secs_f64().ceil());
-        references.push(super::register(&one.build.image, stored, &built, client).await?);
+        references.push(super::register(&one.build.image, stored, built_by, &built, client).await?);
     }
     Ok(references)
 }

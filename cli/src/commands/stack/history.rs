@@ -1,6 +1,7 @@
 //! `stack history` and `stack rollback`.
 
 use std::process::ExitCode;
+use std::time::Instant;
 
 use anyhow::{Result, bail};
 use swarmlet_proto::clock::now;
@@ -9,7 +10,8 @@ use swarmlet_proto::v1;
 use super::{existing, name};
 use crate::args::{StackHistoryArgs, StackRollbackArgs};
 use crate::client::{Client, ClientError, call, repeat};
-use crate::commands::deploy::{self, outcome};
+use crate::commands::deploy::{self, outcome, provenance};
+use crate::commands::{plan, warn};
 use crate::output::{DeploymentRow, Style, list, print};
 
 const TOO_OLD: &str = "deployments need version 0.2 of swarmlet on every manager";
@@ -31,17 +33,31 @@ pub(super) async fn history(args: StackHistoryArgs, client: &Client) -> Result<(
     Ok(())
 }
 
-pub(super) async fn rollback(args: StackRollbackArgs, client: &Client) -> Result<ExitCode> {
+pub(super) async fn rollback(
+    args: StackRollbackArgs,
+    began: Instant,
+    client: &Client,
+) -> Result<ExitCode> {
+    let own = provenance::of_command(began, args.message.as_deref(), client).await?;
     let id = deploy::new_id()?;
     let request = v1::RollbackStackRequest {
         id: id.to_string(),
         stack: name::given_or_local(args.stack.given())?,
         to: args.to,
-        start: Some(deploy::start(&args.wait)),
+        start: Some(deploy::start(&own, &args.wait)),
     };
+    if args.plan.dry_run {
+        return match call(client.control().plan_stack_rollback(request)).await {
+            Err(ClientError::Unsupported(_)) => bail!(
+                "the dry run of a rollback needs version 0.3 of swarmlet on the managers, and nothing was changed: upgrade them"
+            ),
+            answer => plan::report(answer?, &args.plan),
+        };
+    }
     match repeat(async || call(client.control().rollback_stack(request.clone())).await).await {
         Err(ClientError::Unsupported(_)) => bail!("{TOO_OLD}: deploy the earlier files instead"),
-        started => started?,
-    };
+        started => warn(&started?.warnings),
+    }
+    provenance::check_message(&id, &own, client).await;
     outcome::follow(&id, &[], &args.wait, client).await
 }

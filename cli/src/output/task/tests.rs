@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use swarmlet_core::model::{ContainerStatus, NodeState, Role};
+use swarmlet_core::model::{ContainerStatus, ImageContent, NodeState, Role};
 
 use super::*;
 use crate::output::samples::{NOW, node, service, task};
@@ -18,7 +18,7 @@ fn rows(count: u32, state: NodeState, length: IdLength, edit: impl Fn(&mut Task)
     });
     let nodes = BTreeMap::from([(host.id.clone(), host.clone())]);
     let now = NOW.after(Duration::from_secs(10));
-    tasks_by_slot(tasks.collect(), &nodes, &BTreeSet::new(), now, length)
+    tasks_by_slot(tasks.collect(), &nodes, &[], now, length)
 }
 
 #[track_caller]
@@ -102,4 +102,20 @@ fn old_errors_stand_below_the_table_only_while_their_slot_has_trouble() {
     assert!(shown(IdLength::Short, TaskState::Pending));
     assert!(!shown(IdLength::Short, TaskState::Running));
     assert!(shown(IdLength::Full, TaskState::Running));
+}
+
+#[test]
+fn a_stored_image_shows_its_version() {
+    let full = format!("shop:latest@{}", ImageContent::default().id());
+    let built = |task: &mut Task| {
+        task.spec.containers[0].image.clone_from(&full);
+        task.spec.containers[0].stored_image = Some(ImageContent::default());
+    };
+    let image = |length| {
+        rows(1, NodeState::Ready, length, built)[0]
+            .cells()
+            .remove(2)
+    };
+    assert_eq!(image(IdLength::Short), "shop:latest@000000000000");
+    assert_eq!(image(IdLength::Full), full);
 }

@@ -49,5 +49,7 @@ pub use copies::{
     COPIES, RESERVE_BYTES, candidates, has_room, is_awaited, lacking, may_fetch, only_on, sources,
     targets,
 };
-pub use names::{ImageError, check_content, find, pin, plain_name, remove, services_with};
+pub use names::{
+    ImageError, check_content, find, foreign_builds, pin, plain_name, remove, services_with,
+};
 pub use problems::{copies_of, problems, wanted_copies};

@@ -2,7 +2,7 @@
 
 use super::cleanup::{Removal, removal};
 use crate::model::{
-    ContainerSpec, ImageContent, ImageReference, ServiceSpec, StoredImage, printable,
+    ContainerSpec, ImageContent, ImageReference, ServiceSpec, StoredImage, is_of, printable,
 };
 use crate::state::State;
 
@@ -125,6 +125,30 @@ pub fn pin(state: &State, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) 
             spec.task.containers[position] = pinned;
         }
     }
+}
+
+/// A warning for each image of a stack's service that keeps its name, but changes to a version that another stack has built.
+#[must_use]
+pub fn foreign_builds(state: &State, before: &ServiceSpec, spec: &ServiceSpec) -> Vec<String> {
+    let warnings = spec.task.containers.iter().filter_map(|new| {
+        let image = state.image(&new.image)?;
+        let other = &image.built_by.as_ref()?.stack;
+        let is_earlier = |old: &ContainerSpec| {
+            let name = old.image.split('@').next().map(plain_name);
+            old.image != new.image && name == Some(Ok(image.name.clone()))
+        };
+        (!is_of(&spec.labels, other) && before.task.containers.iter().any(is_earlier)).then(|| {
+            format!(
+                "image {} has changed: service {} gets version {}, which stack {} has built. To run the code of \
+                 this directory, deploy with --build, and give each stack another image name",
+                image.name,
+                spec.name,
+                image.content.id().short(),
+                printable(other)
+            )
+        })
+    });
+    warnings.collect()
 }
 
 fn is_pinned(container: &ContainerSpec) -> bool {

@@ -60,7 +60,11 @@ fn push(world: &mut World, name: &str, version: u8) {
     world.pass(Duration::from_secs(1));
     let (name, content) = (name.to_owned(), content(version));
     content.blobs().for_each(|digest| spread(world, digest));
-    world.ok(ImageChange::Put { name, content });
+    world.ok(ImageChange::Put {
+        name,
+        content,
+        built_by: None,
+    });
 }
 
 /// Does the leader's work until none is left.
@@ -152,6 +156,7 @@ fn an_image_needs_its_blobs_and_distinct_platforms() {
     let put = ImageChange::Put {
         name,
         content: content(1),
+        built_by: None,
     };
     let refusal = World::new(1).refusal(put.into());
     assert!(

@@ -15,7 +15,9 @@ mod trouble;
 
 use std::fmt;
 
-use crate::model::{Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState};
+use crate::model::{
+    NAMESPACE_LABEL, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState,
+};
 
 pub use counts::{Counts, at_once};
 
@@ -257,9 +259,11 @@ fn advice(word: Word, service: &Service) -> Option<String> {
     let logs = format!("read {}", logs.collect::<Vec<_>>().join(" or "));
     Some(match word {
         Word::UpdatePaused if service.previous_spec.is_some() => {
-            format!(
-                "{logs}, then deploy a corrected version, or run `swarmlet service rollback {name}`"
-            )
+            let back = match service.spec.labels.get(NAMESPACE_LABEL) {
+                Some(stack) => format!("stack rollback {stack}"),
+                None => format!("service rollback {name}"),
+            };
+            format!("{logs}, then deploy a corrected version, or run `swarmlet {back}`")
         }
         Word::UpdatePaused | Word::RollbackPaused | Word::Failed => {
             format!("{logs}, then deploy a corrected version")

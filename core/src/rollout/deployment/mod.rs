@@ -19,7 +19,9 @@
 //! - Only the latest deployment of a stack can be running.
 //! - A deployment succeeds only if [`verdict`] finds all its services converged at the same moment.
 //! - A deployment fails only when no service is still changing, unless a rollback follows.
-//! - A stack keeps its latest [`Deployment::KEPT`] deployments and its last success, until its last service is removed.
+//! - A stack keeps its latest [`Deployment::KEPT`] deployments, as many that brought a change, and its last success,
+//!   until its last service is removed.
+//! - Deployments start in the order in which their commands began.
 //!
 //! # Failures
 //!
@@ -29,20 +31,23 @@
 //! | the client stops after the start | none: the leader judges the deployment, and rolls it back if asked to |
 //! | the leader stops | the next one continues from the state. A client repeats its request with the same identifier. |
 //! | a second deployment starts | the first one fails, and names it |
+//! | a command arrives after one that began later | it is refused, and its builds get no names |
 //! | a service is changed or removed by hand meanwhile | the deployment fails without a rollback, unless only its number of tasks changed |
 //! | the automatic rollback is refused | the deployment's reason says why, and nothing changes |
 
 mod rollback;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::time::Duration;
 
 use crate::apply::{Rejection, apply};
 use crate::command::{Command, Proposal};
 use crate::model::{
-    Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure, NewDeployment, Service,
-    ServiceSpec, StackChange, TaskState, Timestamp, UpdateState, UpdateStatus, Version, cut,
+    Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure, NewDeployment, Provenance,
+    Service, ServiceSpec, StackChange, TaskState, Timestamp, UpdateState, UpdateStatus, Version,
+    cut,
 };
 use crate::random::Random;
 use crate::rerun::needs_another_run;
@@ -50,6 +55,7 @@ use crate::state::State;
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
 pub use rollback::{NoRollback, rollback, target};
+pub use warnings::{rollback_warnings, warnings};
 
 /// How long staged changes wait for the next one. A client sends one request after the other.
 const STAGED_FOR: Duration = Duration::from_secs(10 * 60);
@@ -90,6 +96,7 @@ pub fn start(
     let count = u32::try_from(commands.len()).unwrap_or(u32::MAX);
     new.changes = new.changes.saturating_add(count);
     new.number = state.next_deployment(&new.stack);
+    rollback::inherit_code(state, &mut new);
     if let Some(record) = record_running(state, &new, now, random) {
         commands.extend(record);
         new.number += 1;
@@ -143,6 +150,7 @@ fn record_running(
         let start = NewDeployment {
             id,
             user: String::new(),
+            provenance: Provenance::default(),
             changes: 0,
             rolls_back: false,
             ..new.clone()
@@ -338,6 +346,7 @@ fn roll_back(
             stack: failed.stack.clone(),
             number: 0,
             user: failed.user.clone(),
+            provenance: Provenance::default(),
             changes: 0,
             restores: Some(target.number),
             rolls_back: false,

@@ -8,15 +8,16 @@
 //! | volumes and networks | a rollback loses no data |
 //! | registry credentials and certificates | the earlier ones may have expired |
 //! | the number of tasks that autoscaling chose | the load has not changed |
+//! | whether a user has paused a job | an incident often begins with that |
 
 use std::mem::discriminant;
 
 use super::{continue_service, has_tasks_of};
 use crate::apply::Rejection;
-use crate::edit::keep_autoscaling;
+use crate::edit::{keep_autoscaling, note_changes_by_hand};
 use crate::model::{
-    Deployment, DeploymentState, FileId, RestartCondition, Service, ServiceId, ServiceSpec,
-    StackChange, Task, TaskState, is_of,
+    Deployment, DeploymentState, FileId, NewDeployment, RestartCondition, Service, ServiceId,
+    ServiceSpec, StackChange, Task, TaskState, is_of,
 };
 use crate::random::Random;
 use crate::restart_policy::is_over;
@@ -27,7 +28,10 @@ use crate::verdict::is_one_time;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoRollback {
     /// The stack does not exist, or was never deployed as a whole.
-    #[error("stack {0} has no deployments: `swarmlet stack ls` lists the stacks")]
+    #[error(
+        "stack {0} has no deployments: `swarmlet stack ls` lists the stacks. After `docker stack deploy`, use \
+         `swarmlet service rollback`"
+    )]
     NoHistory(String),
     /// No deployment has succeeded.
     #[error("no earlier deployment of stack {0} has succeeded: correct the files, and deploy them")]
@@ -185,11 +189,36 @@ fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
     let mut spec = earlier.clone();
     if let Some(service) = state.service_named(&spec.name) {
         keep_autoscaling(&service.spec, &mut spec);
+        keep_pause(&service.spec, &mut spec);
         spec.task.renew_credentials(&service.spec.task);
         spec.renew_certificates(&service.spec);
         continue_service(state, service, &mut spec);
     }
     spec
+}
+
+/// Keeps a job paused, and does not bring back a pause that has ended.
+fn keep_pause(current: &ServiceSpec, spec: &mut ServiceSpec) {
+    let was_paused = spec.is_suspended() && spec.origins.by_hand.contains_key("replicas");
+    if spec.is_triggered() && current.is_triggered() && (current.is_suspended() || was_paused) {
+        let deployed = spec.clone();
+        spec.mode = current.mode;
+        // The next deployment warns that it ends the pause.
+        note_changes_by_hand(&deployed, spec);
+    }
+}
+
+/// Gives a rollback the commit of its target, and its message unless the user has written one.
+pub(super) fn inherit_code(state: &State, new: &mut NewDeployment) {
+    let mut history = state.history(&new.stack).into_iter();
+    if let Some(target) = history.find(|one| Some(one.number) == new.restores) {
+        let (own, earlier) = (&mut new.provenance, &target.provenance);
+        own.commit.clone_from(&earlier.commit);
+        own.is_dirty = earlier.is_dirty;
+        if own.message.is_empty() {
+            own.message.clone_from(&earlier.message);
+        }
+    }
 }
 
 /// Whether an earlier version of a secret or a config becomes the current one again.

@@ -1,3 +1,5 @@
+mod history;
+
 use super::*;
 use crate::model::{
     Condition, Content, Dependency, FileId, FileKind, FileReference, FileSpec, NAMESPACE_LABEL,
@@ -13,6 +15,7 @@ struct Shop {
     world: World,
     random: Random,
     rolls_back: bool,
+    provenance: Provenance,
 }
 
 fn service(name: &str, image: &str) -> ServiceSpec {
@@ -42,6 +45,7 @@ impl Shop {
             world: World::new(1),
             random: Random::new(1),
             rolls_back: false,
+            provenance: Provenance::default(),
         }
     }
 
@@ -51,6 +55,7 @@ impl Shop {
             stack: STACK.to_owned(),
             number: self.world.state.next_deployment(STACK),
             user: "ci".to_owned(),
+            provenance: self.provenance.clone(),
             changes: 0,
             restores: None,
             rolls_back: self.rolls_back,
@@ -550,8 +555,9 @@ fn the_last_success_outlives_any_number_of_failures() {
     let mut shop = Shop::new();
     shop.deploy(&[service("web", "v1")]);
     shop.deploy(&[service("web", "v2")]);
-    for _ in 0..12 {
-        shop.begin(&[service("web", "broken")]).unwrap();
+    for number in 0..12 {
+        shop.begin(&[service("web", &format!("bad{number}"))])
+            .unwrap();
     }
     let history = shop.history();
     assert_eq!(history.len(), Deployment::KEPT + 1);

@@ -27,7 +27,7 @@ use crate::model::{
 
 pub use autoscale::keep_autoscaling;
 pub use engine::{EngineEdit, EngineKeys};
-pub use origins::{Undone, note_changes_by_hand, origins_of_file, undone};
+pub use origins::{Direction, Undone, note_changes_by_hand, origins_of_file, undone, undone_by};
 pub use parts::compose_key;
 
 /// A change of a service. Removals come first, so that one edit can replace an entry.

@@ -30,6 +30,16 @@ pub struct Undone {
     key: Option<String>,
     /// `None` if the part was removed by hand.
     value: Option<Content>,
+    direction: Direction,
+}
+
+/// Where the specifications of a deployment come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// From the user's files.
+    Forward,
+    /// From an earlier deployment.
+    Back,
 }
 
 /// The origins of a specification in normal form that a Compose file describes.
@@ -69,6 +79,12 @@ pub fn note_changes_by_hand(before: &ServiceSpec, after: &mut ServiceSpec) {
 /// The changes by hand that are lost if the specification of a file replaces the running one.
 #[must_use]
 pub fn undone(running: &ServiceSpec, file: &ServiceSpec) -> Vec<Undone> {
+    undone_by(Direction::Forward, running, file)
+}
+
+/// As [`undone`]. The user has not chosen the values of a rollback, so it undoes a change with any other value.
+#[must_use]
+pub fn undone_by(direction: Direction, running: &ServiceSpec, file: &ServiceSpec) -> Vec<Undone> {
     let mut file = file.clone();
     keep_autoscaling(running, &mut file);
     let (old, new, origins) = (parts(running), parts(&file), &running.origins);
@@ -76,7 +92,9 @@ pub fn undone(running: &ServiceSpec, file: &ServiceSpec) -> Vec<Undone> {
     let undone = names.into_iter().filter_map(|name| {
         let (old, new) = (old.get(name), new.get(name));
         let is_undone = match origins.by_hand.get(name) {
-            Some(deployed) => old != new && *deployed == digest(new),
+            Some(deployed) => {
+                old != new && (direction == Direction::Back || *deployed == digest(new))
+            }
             None => new.is_none() && is_presumed_by_hand(origins, name, old?),
         };
         let key = Some(old.or(new)?.key.clone());
@@ -86,6 +104,7 @@ pub fn undone(running: &ServiceSpec, file: &ServiceSpec) -> Vec<Undone> {
             part: name.clone(),
             key,
             value: old.map(|part| part.value.clone()),
+            direction,
         })
     });
     undone.collect()
@@ -118,8 +137,19 @@ impl fmt::Display for Undone {
             part,
             key,
             value,
+            direction,
         } = self;
         write!(f, "this deployment undoes ")?;
+        if *direction == Direction::Back {
+            match value {
+                Some(Content::Shown(value)) => write!(f, "--{part}={value}, which was set")?,
+                _ => write!(f, "the change of --{part}, which was made")?,
+            }
+            return write!(
+                f,
+                " by hand for service {service}: to keep it, repeat that command after the rollback"
+            );
+        }
         let Some(key) = key else {
             return write!(
                 f,

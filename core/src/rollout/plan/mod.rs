@@ -17,7 +17,7 @@ use crate::command::Command;
 use crate::difference::Difference;
 use crate::model::{
     Content, DeploymentId, FileId, FileKind, FileSpec, NetworkId, NetworkSpec, NewDeployment,
-    NodeId, NodeSpec, ServiceId, ServiceSpec, StackChange, Timestamp, Version,
+    NodeId, NodeSpec, Provenance, ServiceId, ServiceSpec, StackChange, Timestamp, Version,
 };
 use crate::random::Random;
 use crate::state::State;
@@ -69,6 +69,15 @@ pub enum Change {
         stack: String,
         /// The changes.
         changes: Vec<Change>,
+    },
+    /// Return a stack to an earlier deployment.
+    StackRollback {
+        /// The stack's name.
+        stack: String,
+        /// The number of that deployment.
+        to: u32,
+        /// The result of [`deployment::rollback()`].
+        parts: Vec<StackChange>,
     },
     /// Change a node's specification.
     UpdateNode {
@@ -204,20 +213,24 @@ pub fn plan(
 }
 
 fn commands(state: &State, change: &Change, random: &mut Random) -> Vec<Command> {
-    let Change::Deployment { stack, changes } = change else {
-        return command(state, change, random).into_iter().collect();
+    let (stack, parts, restores) = match change {
+        Change::Deployment { stack, changes } => {
+            let parts = changes
+                .iter()
+                .filter_map(|change| stack_change(change.clone(), random));
+            (stack, parts.collect(), None)
+        }
+        Change::StackRollback { stack, to, parts } => (stack, parts.clone(), Some(*to)),
+        _ => return command(state, change, random).into_iter().collect(),
     };
-    let parts = changes
-        .iter()
-        .filter_map(|change| stack_change(change.clone(), random));
-    let parts: Vec<StackChange> = parts.collect();
     let new = NewDeployment {
         id: DeploymentId::from_random(random.next_u128()),
         stack: stack.clone(),
         number: state.next_deployment(stack),
         user: String::new(),
+        provenance: Provenance::default(),
         changes: u32::try_from(parts.len()).unwrap_or(u32::MAX),
-        restores: None,
+        restores,
         rolls_back: false,
         patience: verdict::PATIENCE,
     };
@@ -274,7 +287,7 @@ fn command(state: &State, change: &Change, random: &mut Random) -> Option<Comman
             kind,
             replace: true,
         },
-        Change::Deployment { .. } => return None,
+        Change::Deployment { .. } | Change::StackRollback { .. } => return None,
         Change::RetireFile(id) => Command::RetireFile { id },
         Change::CreateService(spec) => Command::CreateService {
             id: ServiceId::from_random(random.next_u128()),

@@ -31,8 +31,6 @@ known! {
     SharedImageIsNotHeld,
     /// The time that a task waits for an operation on its volume counts against a deployment.
     HoldFailsDeployment,
-    /// `stack rollback` schedules a job again that was scaled to zero.
-    RollbackResumesJob,
     /// The mark for backups is part of a service's specification, and goes back with it.
     RollbackEndsBackups,
     /// An operation on a volume stops a job. It starts again, and counts as a success.

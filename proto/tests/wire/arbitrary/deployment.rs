@@ -1,6 +1,7 @@
 //! Random deployments, and their commands.
 
 use swarmlet_core::command::Command;
+use swarmlet_core::model::Provenance;
 
 use super::*;
 
@@ -38,18 +39,36 @@ fn change() -> BoxedStrategy<StackChange> {
 
 fn new_deployment() -> impl Strategy<Value = NewDeployment> {
     let numbers = any::<(u32, u32, Option<u32>, bool)>();
-    (deployment_id(), text(), text(), numbers, duration()).prop_map(
-        |(id, stack, user, (number, changes, restores, rolls_back), patience)| NewDeployment {
-            id,
-            stack,
-            number,
-            user,
-            changes,
-            restores,
-            rolls_back,
-            patience,
-        },
+    let provenance = (text(), any::<bool>(), text(), option::of(timestamp()));
+    let provenance = provenance.prop_map(|(commit, is_dirty, message, began_at)| Provenance {
+        commit,
+        is_dirty,
+        message,
+        began_at,
+    });
+    (
+        deployment_id(),
+        text(),
+        text(),
+        provenance.boxed(),
+        numbers,
+        duration(),
     )
+        .prop_map(
+            |(id, stack, user, provenance, (number, changes, restores, rolls_back), patience)| {
+                NewDeployment {
+                    id,
+                    stack,
+                    number,
+                    user,
+                    provenance,
+                    changes,
+                    restores,
+                    rolls_back,
+                    patience,
+                }
+            },
+        )
 }
 
 pub(crate) fn deployment() -> impl Strategy<Value = Deployment> {
@@ -79,6 +98,7 @@ pub(crate) fn deployment() -> impl Strategy<Value = Deployment> {
                 stack: new.stack,
                 number: new.number,
                 user: new.user,
+                provenance: new.provenance,
                 started_at,
                 ended_at,
                 state,

@@ -3,7 +3,8 @@
 use super::*;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, Platform, StoredImage,
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, Platform, StackBuild,
+    StoredImage,
 };
 
 fn digest() -> impl Strategy<Value = Digest> {
@@ -22,15 +23,27 @@ pub(crate) fn content() -> BoxedStrategy<ImageContent> {
         .boxed()
 }
 
+fn build() -> impl Strategy<Value = Option<StackBuild>> {
+    option::of((text(), timestamp()).prop_map(|(stack, began_at)| StackBuild { stack, began_at }))
+}
+
 pub(crate) fn image() -> BoxedStrategy<StoredImage> {
-    (text(), content(), any::<(u64, Option<u64>, bool)>())
-        .prop_map(|(name, content, (at, replaced, was_used))| StoredImage {
-            name,
-            content,
-            pushed_at: Timestamp(at),
-            replaced_at: replaced.map(Timestamp),
-            was_used,
-        })
+    (
+        text(),
+        content(),
+        build(),
+        any::<(u64, Option<u64>, bool)>(),
+    )
+        .prop_map(
+            |(name, content, built_by, (at, replaced, was_used))| StoredImage {
+                name,
+                content,
+                pushed_at: Timestamp(at),
+                replaced_at: replaced.map(Timestamp),
+                was_used,
+                built_by,
+            },
+        )
         .boxed()
 }
 
@@ -53,7 +66,11 @@ pub(super) fn command() -> BoxedStrategy<Command> {
         node,
     });
     let change = prop_oneof![
-        (text(), content()).prop_map(|(name, content)| ImageChange::Put { name, content }),
+        (text(), content(), build()).prop_map(|(name, content, built_by)| ImageChange::Put {
+            name,
+            content,
+            built_by
+        }),
         text().prop_map(ImageChange::MarkUsed),
         text().prop_map(ImageChange::Untag),
         text().prop_map(ImageChange::Forget),

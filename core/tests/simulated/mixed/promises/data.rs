@@ -134,7 +134,7 @@ impl Watch for SettingsStay {
                     "a paused job stays paused",
                     format!("{name} is scheduled again"),
                 );
-                breaches.push(breach.known_if(true, Known::RollbackResumesJob));
+                breaches.push(breach);
             }
         }
     }

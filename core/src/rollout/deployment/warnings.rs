@@ -1,0 +1,129 @@
+//! What a deployment or a rollback takes from the services that run: data, HTTPS, and changes by hand.
+
+use std::collections::BTreeSet;
+
+use crate::edit::{Direction, undone_by};
+use crate::model::{ContainerSpec, MountKind, ServiceSpec, StackChange};
+use crate::redirects;
+use crate::state::State;
+
+/// A warning names at most this many files.
+const NAMED: usize = 5;
+
+/// The warnings if the `wanted` specifications replace the `running` ones with their names.
+#[must_use]
+pub fn warnings(
+    direction: Direction,
+    running: &[&ServiceSpec],
+    wanted: &[&ServiceSpec],
+) -> Vec<String> {
+    let containers = wanted.iter().flat_map(|spec| &spec.task.containers);
+    // A service of version 0.1.0 keeps its mounts until its next change.
+    let mounts = containers.flat_map(|it| [it.mounts.clone(), it.without_local_paths().mounts]);
+    let mounted: BTreeSet<String> = mounts.flatten().map(|mount| mount.source).collect();
+    let mut warnings = Vec::new();
+    for spec in wanted {
+        let Some(before) = running.iter().find(|old| old.name == spec.name) else {
+            continue;
+        };
+        warnings.extend(ended_https(direction, before, spec));
+        warnings.extend(
+            undone_by(direction, before, spec)
+                .iter()
+                .map(ToString::to_string),
+        );
+        for (name, old) in before.container_names().zip(&before.task.containers) {
+            warnings.extend(detached(name, old, &mounted));
+            let mut all = spec.container_names().zip(&spec.task.containers);
+            let new = all.find(|(other, _)| *other == name);
+            warnings.extend(new.and_then(|(_, new)| removed(direction, name, old, new)));
+        }
+    }
+    warnings.extend(redirects::of_stack(running, wanted));
+    warnings
+}
+
+/// The [`warnings`] about the changes of a [`rollback`](super::rollback()).
+#[must_use]
+pub fn rollback_warnings(state: &State, changes: &[StackChange]) -> Vec<String> {
+    let (mut running, mut wanted) = (Vec::new(), Vec::new());
+    for change in changes {
+        if let StackChange::PutService { spec, .. } = change {
+            running.extend(state.service_named(&spec.name).map(|one| &one.spec));
+            wanted.push(&**spec);
+        }
+    }
+    warnings(Direction::Back, &running, &wanted)
+}
+
+fn ended_https(direction: Direction, before: &ServiceSpec, spec: &ServiceSpec) -> Option<String> {
+    let names = before.tls().next()?.names.join(", ");
+    let advice = match direction {
+        // The port was probably added with `service update`.
+        Direction::Forward => "add a port with x-tls to the file",
+        Direction::Back => "deploy the earlier version from a file that has a port with x-tls",
+    };
+    spec.tls().next().is_none().then(|| {
+        format!(
+            "this deployment ends HTTPS for {names} of service {}: to keep it, {advice}",
+            spec.name
+        )
+    })
+}
+
+/// A warning for each volume that a service has written, and that is not among the `mounted` ones.
+fn detached(name: &str, old: &ContainerSpec, mounted: &BTreeSet<String>) -> Vec<String> {
+    let written = old.mounts.iter().filter(|mount| {
+        mount.kind == MountKind::Volume && !mount.read_only && !mount.source.is_empty()
+    });
+    let detached = written.filter(|mount| !mounted.contains(&mount.source));
+    let warnings = detached.map(|mount| {
+        let advice = match old.is_local_volume(mount) {
+            true => ", or name the volume with x-volume",
+            false => "",
+        };
+        format!(
+            "service {name} no longer mounts volume {} at {}. The data stays in the volume: to use it again, \
+             undo this change{advice}",
+            mount.source, mount.target
+        )
+    });
+    warnings.collect()
+}
+
+/// A warning about the files that leave a volume.
+fn removed(
+    direction: Direction,
+    name: &str,
+    old: &ContainerSpec,
+    new: &ContainerSpec,
+) -> Option<String> {
+    let is_removed = |target: &&str| {
+        let volume = old.local_path(target).and_then(|path| old.volume_of(path));
+        let stays = |source: &str| new.mounts.iter().any(|mount| mount.source == source);
+        volume.is_some_and(|it| stays(&it.source)) && new.local_path(target).is_none()
+    };
+    let targets = old.configs.iter().map(|file| file.target.as_str());
+    let targets: Vec<&str> = targets.filter(is_removed).collect();
+    let more = match targets.len().saturating_sub(NAMED) {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let (cause, advice) = match direction {
+        Direction::Forward => (
+            "your directory no longer has such a file",
+            "put them there again, or run swarmlet stack rollback",
+        ),
+        Direction::Back => (
+            "the earlier deployment had no such file",
+            "deploy them again",
+        ),
+    };
+    (!targets.is_empty()).then(|| {
+        format!(
+            "service {name} loses {}{more}, because {cause}. Files that a container \
+             has written stay. To get the others back, {advice}",
+            targets[..targets.len().min(NAMED)].join(", ")
+        )
+    })
+}
