@@ -123,10 +123,10 @@ pub mod backup_schedules_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Scheduled backups. Followers forward calls to the leader, which reaches the destination. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct BackupSchedulesClient<T> {
@@ -166,13 +166,14 @@ pub mod backup_schedules_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BackupSchedulesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -211,75 +212,102 @@ pub mod backup_schedules_client {
         pub async fn configure_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfigureBackupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BackupScheduleResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/swarmlet.v1.BackupSchedules/ConfigureBackups",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.BackupSchedules",
-                "ConfigureBackups",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("swarmlet.v1.BackupSchedules", "ConfigureBackups"),
+                );
             self.inner.unary(req, path, codec).await
         }
         pub async fn inspect_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectBackupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BackupScheduleResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.BackupSchedules/InspectBackups");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BackupSchedules/InspectBackups",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.BackupSchedules",
-                "InspectBackups",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("swarmlet.v1.BackupSchedules", "InspectBackups"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Asks for a set now, and does not wait for it.
         pub async fn request_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::RequestBackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::RequestBackupResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RequestBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.BackupSchedules/RequestBackup");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BackupSchedules/RequestBackup",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.BackupSchedules",
-                "RequestBackup",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "RequestBackup"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ListBackupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListBackupsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.BackupSchedules/ListBackups");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BackupSchedules/ListBackups",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.BackupSchedules",
-                "ListBackups",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "ListBackups"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -291,7 +319,7 @@ pub mod backup_schedules_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupSchedulesServer.
@@ -301,20 +329,32 @@ pub mod backup_schedules_server {
         async fn configure_backups(
             &self,
             request: tonic::Request<super::ConfigureBackupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BackupScheduleResponse>,
+            tonic::Status,
+        >;
         async fn inspect_backups(
             &self,
             request: tonic::Request<super::InspectBackupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::BackupScheduleResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BackupScheduleResponse>,
+            tonic::Status,
+        >;
         /// Asks for a set now, and does not wait for it.
         async fn request_backup(
             &self,
             request: tonic::Request<super::RequestBackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::RequestBackupResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RequestBackupResponse>,
+            tonic::Status,
+        >;
         async fn list_backups(
             &self,
             request: tonic::Request<super::ListBackupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListBackupsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        >;
     }
     /// Scheduled backups. Followers forward calls to the leader, which reaches the destination. Callers: managers.
     #[derive(Debug)]
@@ -338,7 +378,10 @@ pub mod backup_schedules_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -393,19 +436,23 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/ConfigureBackups" => {
                     #[allow(non_camel_case_types)]
                     struct ConfigureBackupsSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<T: BackupSchedules>
-                        tonic::server::UnaryService<super::ConfigureBackupsRequest>
-                        for ConfigureBackupsSvc<T>
-                    {
+                    impl<
+                        T: BackupSchedules,
+                    > tonic::server::UnaryService<super::ConfigureBackupsRequest>
+                    for ConfigureBackupsSvc<T> {
                         type Response = super::BackupScheduleResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ConfigureBackupsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as BackupSchedules>::configure_backups(&inner, request).await
+                                <T as BackupSchedules>::configure_backups(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -435,19 +482,23 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/InspectBackups" => {
                     #[allow(non_camel_case_types)]
                     struct InspectBackupsSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<T: BackupSchedules>
-                        tonic::server::UnaryService<super::InspectBackupsRequest>
-                        for InspectBackupsSvc<T>
-                    {
+                    impl<
+                        T: BackupSchedules,
+                    > tonic::server::UnaryService<super::InspectBackupsRequest>
+                    for InspectBackupsSvc<T> {
                         type Response = super::BackupScheduleResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InspectBackupsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as BackupSchedules>::inspect_backups(&inner, request).await
+                                <T as BackupSchedules>::inspect_backups(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -477,19 +528,23 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/RequestBackup" => {
                     #[allow(non_camel_case_types)]
                     struct RequestBackupSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<T: BackupSchedules>
-                        tonic::server::UnaryService<super::RequestBackupRequest>
-                        for RequestBackupSvc<T>
-                    {
+                    impl<
+                        T: BackupSchedules,
+                    > tonic::server::UnaryService<super::RequestBackupRequest>
+                    for RequestBackupSvc<T> {
                         type Response = super::RequestBackupResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RequestBackupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as BackupSchedules>::request_backup(&inner, request).await
+                                <T as BackupSchedules>::request_backup(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -519,11 +574,15 @@ pub mod backup_schedules_server {
                 "/swarmlet.v1.BackupSchedules/ListBackups" => {
                     #[allow(non_camel_case_types)]
                     struct ListBackupsSvc<T: BackupSchedules>(pub Arc<T>);
-                    impl<T: BackupSchedules> tonic::server::UnaryService<super::ListBackupsRequest>
-                        for ListBackupsSvc<T>
-                    {
+                    impl<
+                        T: BackupSchedules,
+                    > tonic::server::UnaryService<super::ListBackupsRequest>
+                    for ListBackupsSvc<T> {
                         type Response = super::ListBackupsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListBackupsRequest>,
@@ -557,19 +616,25 @@ pub mod backup_schedules_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -622,10 +687,10 @@ pub mod local_balancer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Requests of the command line to the balancer on the same machine. Served only on the local socket.
     #[derive(Debug, Clone)]
     pub struct LocalBalancerClient<T> {
@@ -665,13 +730,14 @@ pub mod local_balancer_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LocalBalancerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -709,37 +775,49 @@ pub mod local_balancer_client {
         pub async fn balancer_status(
             &mut self,
             request: impl tonic::IntoRequest<super::BalancerStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::BalancerStatusResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BalancerStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBalancer/BalancerStatus");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBalancer/BalancerStatus",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.LocalBalancer",
-                "BalancerStatus",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.LocalBalancer", "BalancerStatus"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn balancer_restart(
             &mut self,
             request: impl tonic::IntoRequest<super::BalancerRestartRequest>,
-        ) -> std::result::Result<tonic::Response<super::BalancerRestartResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BalancerRestartResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBalancer/BalancerRestart");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBalancer/BalancerRestart",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.LocalBalancer",
-                "BalancerRestart",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.LocalBalancer", "BalancerRestart"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -751,7 +829,7 @@ pub mod local_balancer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalBalancerServer.
@@ -760,11 +838,17 @@ pub mod local_balancer_server {
         async fn balancer_status(
             &self,
             request: tonic::Request<super::BalancerStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::BalancerStatusResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BalancerStatusResponse>,
+            tonic::Status,
+        >;
         async fn balancer_restart(
             &self,
             request: tonic::Request<super::BalancerRestartRequest>,
-        ) -> std::result::Result<tonic::Response<super::BalancerRestartResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BalancerRestartResponse>,
+            tonic::Status,
+        >;
     }
     /// Requests of the command line to the balancer on the same machine. Served only on the local socket.
     #[derive(Debug)]
@@ -788,7 +872,10 @@ pub mod local_balancer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -843,11 +930,15 @@ pub mod local_balancer_server {
                 "/swarmlet.v1.LocalBalancer/BalancerStatus" => {
                     #[allow(non_camel_case_types)]
                     struct BalancerStatusSvc<T: LocalBalancer>(pub Arc<T>);
-                    impl<T: LocalBalancer> tonic::server::UnaryService<super::BalancerStatusRequest>
-                        for BalancerStatusSvc<T>
-                    {
+                    impl<
+                        T: LocalBalancer,
+                    > tonic::server::UnaryService<super::BalancerStatusRequest>
+                    for BalancerStatusSvc<T> {
                         type Response = super::BalancerStatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BalancerStatusRequest>,
@@ -884,19 +975,23 @@ pub mod local_balancer_server {
                 "/swarmlet.v1.LocalBalancer/BalancerRestart" => {
                     #[allow(non_camel_case_types)]
                     struct BalancerRestartSvc<T: LocalBalancer>(pub Arc<T>);
-                    impl<T: LocalBalancer>
-                        tonic::server::UnaryService<super::BalancerRestartRequest>
-                        for BalancerRestartSvc<T>
-                    {
+                    impl<
+                        T: LocalBalancer,
+                    > tonic::server::UnaryService<super::BalancerRestartRequest>
+                    for BalancerRestartSvc<T> {
                         type Response = super::BalancerRestartResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BalancerRestartRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as LocalBalancer>::balancer_restart(&inner, request).await
+                                <T as LocalBalancer>::balancer_restart(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -923,19 +1018,25 @@ pub mod local_balancer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1964,10 +2065,10 @@ pub mod logs_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Container logs stay on their nodes until a user requests them:
     ///
     /// command line ──ReadLogs──▶ any manager ──(session, AskAgents)──▶ agents
@@ -2006,18 +2107,22 @@ pub mod logs_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> LogsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LogsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LogsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2061,26 +2166,42 @@ pub mod logs_client {
             tonic::Response<tonic::codec::Streaming<super::ReadLogsResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Logs/ReadLogs");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Logs/ReadLogs",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Logs", "ReadLogs"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Logs", "ReadLogs"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Forwards requests to agents that have their session with another manager.
         pub async fn ask_agents(
             &mut self,
             request: impl tonic::IntoRequest<super::AskAgentsRequest>,
-        ) -> std::result::Result<tonic::Response<super::AskAgentsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AskAgentsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Logs/AskAgents");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Logs/AskAgents",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Logs", "AskAgents"));
@@ -2089,14 +2210,25 @@ pub mod logs_client {
         /// Receives the requested logs from an agent. The response means that the logs are no longer needed.
         pub async fn publish_logs(
             &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::PublishLogsRequest>,
-        ) -> std::result::Result<tonic::Response<super::PublishLogsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::PublishLogsRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::PublishLogsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Logs/PublishLogs");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Logs/PublishLogs",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Logs", "PublishLogs"));
@@ -2111,7 +2243,7 @@ pub mod logs_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LogsServer.
@@ -2120,7 +2252,8 @@ pub mod logs_server {
         /// Server streaming response type for the ReadLogs method.
         type ReadLogsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReadLogsResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends lines of many tasks, ordered by time. Every manager handles this call itself. Callers over the network:
         /// only managers.
@@ -2132,12 +2265,18 @@ pub mod logs_server {
         async fn ask_agents(
             &self,
             request: tonic::Request<super::AskAgentsRequest>,
-        ) -> std::result::Result<tonic::Response<super::AskAgentsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AskAgentsResponse>,
+            tonic::Status,
+        >;
         /// Receives the requested logs from an agent. The response means that the logs are no longer needed.
         async fn publish_logs(
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishLogsRequest>>,
-        ) -> std::result::Result<tonic::Response<super::PublishLogsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PublishLogsResponse>,
+            tonic::Status,
+        >;
     }
     /// Container logs stay on their nodes until a user requests them:
     ///
@@ -2168,7 +2307,10 @@ pub mod logs_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2223,17 +2365,24 @@ pub mod logs_server {
                 "/swarmlet.v1.Logs/ReadLogs" => {
                     #[allow(non_camel_case_types)]
                     struct ReadLogsSvc<T: Logs>(pub Arc<T>);
-                    impl<T: Logs> tonic::server::ServerStreamingService<super::ReadLogsRequest> for ReadLogsSvc<T> {
+                    impl<
+                        T: Logs,
+                    > tonic::server::ServerStreamingService<super::ReadLogsRequest>
+                    for ReadLogsSvc<T> {
                         type Response = super::ReadLogsResponse;
                         type ResponseStream = T::ReadLogsStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadLogsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Logs>::read_logs(&inner, request).await };
+                            let fut = async move {
+                                <T as Logs>::read_logs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2262,15 +2411,21 @@ pub mod logs_server {
                 "/swarmlet.v1.Logs/AskAgents" => {
                     #[allow(non_camel_case_types)]
                     struct AskAgentsSvc<T: Logs>(pub Arc<T>);
-                    impl<T: Logs> tonic::server::UnaryService<super::AskAgentsRequest> for AskAgentsSvc<T> {
+                    impl<T: Logs> tonic::server::UnaryService<super::AskAgentsRequest>
+                    for AskAgentsSvc<T> {
                         type Response = super::AskAgentsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AskAgentsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Logs>::ask_agents(&inner, request).await };
+                            let fut = async move {
+                                <T as Logs>::ask_agents(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2299,18 +2454,25 @@ pub mod logs_server {
                 "/swarmlet.v1.Logs/PublishLogs" => {
                     #[allow(non_camel_case_types)]
                     struct PublishLogsSvc<T: Logs>(pub Arc<T>);
-                    impl<T: Logs> tonic::server::ClientStreamingService<super::PublishLogsRequest>
-                        for PublishLogsSvc<T>
-                    {
+                    impl<
+                        T: Logs,
+                    > tonic::server::ClientStreamingService<super::PublishLogsRequest>
+                    for PublishLogsSvc<T> {
                         type Response = super::PublishLogsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::PublishLogsRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::PublishLogsRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Logs>::publish_logs(&inner, request).await };
+                            let fut = async move {
+                                <T as Logs>::publish_logs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2336,19 +2498,25 @@ pub mod logs_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2428,10 +2596,10 @@ pub mod one_offs_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Commands that run once with the settings of a service. The leader answers.
     #[derive(Debug, Clone)]
     pub struct OneOffsClient<T> {
@@ -2471,13 +2639,14 @@ pub mod one_offs_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             OneOffsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2517,13 +2686,22 @@ pub mod one_offs_client {
         pub async fn create_one_off(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateOneOffRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateOneOffResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateOneOffResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.OneOffs/CreateOneOff");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.OneOffs/CreateOneOff",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.OneOffs", "CreateOneOff"));
@@ -2538,7 +2716,7 @@ pub mod one_offs_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with OneOffsServer.
@@ -2549,7 +2727,10 @@ pub mod one_offs_server {
         async fn create_one_off(
             &self,
             request: tonic::Request<super::CreateOneOffRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateOneOffResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateOneOffResponse>,
+            tonic::Status,
+        >;
     }
     /// Commands that run once with the settings of a service. The leader answers.
     #[derive(Debug)]
@@ -2573,7 +2754,10 @@ pub mod one_offs_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2628,9 +2812,15 @@ pub mod one_offs_server {
                 "/swarmlet.v1.OneOffs/CreateOneOff" => {
                     #[allow(non_camel_case_types)]
                     struct CreateOneOffSvc<T: OneOffs>(pub Arc<T>);
-                    impl<T: OneOffs> tonic::server::UnaryService<super::CreateOneOffRequest> for CreateOneOffSvc<T> {
+                    impl<
+                        T: OneOffs,
+                    > tonic::server::UnaryService<super::CreateOneOffRequest>
+                    for CreateOneOffSvc<T> {
                         type Response = super::CreateOneOffResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateOneOffRequest>,
@@ -2664,19 +2854,25 @@ pub mod one_offs_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2845,10 +3041,10 @@ pub mod releases_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Canary and blue-green updates. The leader answers. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct ReleasesClient<T> {
@@ -2888,13 +3084,14 @@ pub mod releases_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ReleasesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2933,13 +3130,22 @@ pub mod releases_client {
         pub async fn promote_service(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::PromoteServiceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Releases/PromoteService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Releases/PromoteService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Releases", "PromoteService"));
@@ -2954,7 +3160,7 @@ pub mod releases_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ReleasesServer.
@@ -2964,7 +3170,10 @@ pub mod releases_server {
         async fn promote_service(
             &self,
             request: tonic::Request<super::PromoteServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::PromoteServiceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteServiceResponse>,
+            tonic::Status,
+        >;
     }
     /// Canary and blue-green updates. The leader answers. Callers: managers.
     #[derive(Debug)]
@@ -2988,7 +3197,10 @@ pub mod releases_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3043,11 +3255,15 @@ pub mod releases_server {
                 "/swarmlet.v1.Releases/PromoteService" => {
                     #[allow(non_camel_case_types)]
                     struct PromoteServiceSvc<T: Releases>(pub Arc<T>);
-                    impl<T: Releases> tonic::server::UnaryService<super::PromoteServiceRequest>
-                        for PromoteServiceSvc<T>
-                    {
+                    impl<
+                        T: Releases,
+                    > tonic::server::UnaryService<super::PromoteServiceRequest>
+                    for PromoteServiceSvc<T> {
                         type Response = super::PromoteServiceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PromoteServiceRequest>,
@@ -3081,19 +3297,25 @@ pub mod releases_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -3389,7 +3611,10 @@ pub mod service_spec {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Origins {
     #[prost(btree_map = "string, uint64", tag = "1")]
-    pub by_hand: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub by_hand: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(string, repeated, tag = "2")]
     pub from_file: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -3675,7 +3900,10 @@ pub struct Resources {
     #[prost(uint64, tag = "10")]
     pub pids: u64,
     #[prost(btree_map = "string, uint64", tag = "11")]
-    pub generic: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub generic: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// Named generic resources of one kind.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5663,10 +5891,10 @@ pub mod bulk_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Carries large amounts of data between a manager and a node, on a separate connection. The node connects when it gets
     /// a ticket over its session, as for `Exec`. Data between two nodes passes through the manager that issued both tickets.
     #[derive(Debug, Clone)]
@@ -5699,18 +5927,22 @@ pub mod bulk_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> BulkClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BulkClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BulkClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5750,14 +5982,18 @@ pub mod bulk_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BulkInvitation>,
         ) -> std::result::Result<tonic::Response<super::BulkInvited>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Invite");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Bulk", "Invite"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Invite"));
             self.inner.unary(req, path, codec).await
         }
         /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
@@ -5768,14 +6004,18 @@ pub mod bulk_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Bulk/Serve");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Bulk", "Serve"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Bulk", "Serve"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -5787,7 +6027,7 @@ pub mod bulk_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BulkServer.
@@ -5801,7 +6041,8 @@ pub mod bulk_server {
         /// Server streaming response type for the Serve method.
         type ServeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// The node sends its `BulkWanted`. The manager then sends a `BulkRequest` at a time, and the node answers each.
         async fn serve(
@@ -5832,7 +6073,10 @@ pub mod bulk_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5887,15 +6131,21 @@ pub mod bulk_server {
                 "/swarmlet.v1.Bulk/Invite" => {
                     #[allow(non_camel_case_types)]
                     struct InviteSvc<T: Bulk>(pub Arc<T>);
-                    impl<T: Bulk> tonic::server::UnaryService<super::BulkInvitation> for InviteSvc<T> {
+                    impl<T: Bulk> tonic::server::UnaryService<super::BulkInvitation>
+                    for InviteSvc<T> {
                         type Response = super::BulkInvited;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BulkInvitation>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Bulk>::invite(&inner, request).await };
+                            let fut = async move {
+                                <T as Bulk>::invite(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5924,17 +6174,22 @@ pub mod bulk_server {
                 "/swarmlet.v1.Bulk/Serve" => {
                     #[allow(non_camel_case_types)]
                     struct ServeSvc<T: Bulk>(pub Arc<T>);
-                    impl<T: Bulk> tonic::server::StreamingService<super::BulkFrame> for ServeSvc<T> {
+                    impl<T: Bulk> tonic::server::StreamingService<super::BulkFrame>
+                    for ServeSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::ServeStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Bulk>::serve(&inner, request).await };
+                            let fut = async move {
+                                <T as Bulk>::serve(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5960,19 +6215,25 @@ pub mod bulk_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6001,10 +6262,10 @@ pub mod builds_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Builds on nodes. Every manager handles this call itself; `manager/src/builds.rs` has the design. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct BuildsClient<T> {
@@ -6044,13 +6305,14 @@ pub mod builds_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BuildsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6093,14 +6355,18 @@ pub mod builds_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Builds/Run");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Builds", "Run"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Builds", "Run"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -6112,7 +6378,7 @@ pub mod builds_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BuildsServer.
@@ -6121,7 +6387,8 @@ pub mod builds_server {
         /// Server streaming response type for the Run method.
         type RunStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Takes a `BuildRequest`, and then its input as a body. Answers with `BuildEvent`s, of which the last has `stored`.
         async fn run(
@@ -6151,7 +6418,10 @@ pub mod builds_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6206,17 +6476,22 @@ pub mod builds_server {
                 "/swarmlet.v1.Builds/Run" => {
                     #[allow(non_camel_case_types)]
                     struct RunSvc<T: Builds>(pub Arc<T>);
-                    impl<T: Builds> tonic::server::StreamingService<super::BulkFrame> for RunSvc<T> {
+                    impl<T: Builds> tonic::server::StreamingService<super::BulkFrame>
+                    for RunSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::RunStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Builds>::run(&inner, request).await };
+                            let fut = async move {
+                                <T as Builds>::run(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6242,19 +6517,25 @@ pub mod builds_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6280,10 +6561,7 @@ pub mod builds_server {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct ExecInput {
-    #[prost(
-        oneof = "exec_input::Kind",
-        tags = "1, 2, 3, 4, 130, 131, 132, 133, 320"
-    )]
+    #[prost(oneof = "exec_input::Kind", tags = "1, 2, 3, 4, 130, 131, 132, 133, 320")]
     pub kind: ::core::option::Option<exec_input::Kind>,
 }
 /// Nested message and enum types in `ExecInput`.
@@ -6468,10 +6746,10 @@ pub mod exec_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Runs commands in the containers of tasks, on any node:
     ///
     /// command line ◀──Run──▶ any manager ──(session, AskAgent)──▶ agent of the task's node
@@ -6513,18 +6791,22 @@ pub mod exec_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ExecClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ExecClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ExecClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6568,29 +6850,42 @@ pub mod exec_client {
             tonic::Response<tonic::codec::Streaming<super::ExecOutput>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Run");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Exec", "Run"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Run"));
             self.inner.streaming(req, path, codec).await
         }
         /// Forwards a request to an agent that has its session with another manager.
         pub async fn ask_agent(
             &mut self,
             request: impl tonic::IntoRequest<super::AskAgentRequest>,
-        ) -> std::result::Result<tonic::Response<super::AskAgentResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AskAgentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/AskAgent");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Exec/AskAgent",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Exec", "AskAgent"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "AskAgent"));
             self.inner.unary(req, path, codec).await
         }
         /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
@@ -6602,14 +6897,18 @@ pub mod exec_client {
             tonic::Response<tonic::codec::Streaming<super::ExecInput>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Exec/Serve");
             let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Exec", "Serve"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Exec", "Serve"));
             self.inner.streaming(req, path, codec).await
         }
     }
@@ -6621,7 +6920,7 @@ pub mod exec_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ExecServer.
@@ -6630,7 +6929,8 @@ pub mod exec_server {
         /// Server streaming response type for the Run method.
         type RunStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ExecOutput, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Runs one command. The first message of the client is `start`. The call ends with the command. Every manager
         /// handles this call itself. Callers over the network: only managers.
@@ -6642,11 +6942,15 @@ pub mod exec_server {
         async fn ask_agent(
             &self,
             request: tonic::Request<super::AskAgentRequest>,
-        ) -> std::result::Result<tonic::Response<super::AskAgentResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AskAgentResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the Serve method.
         type ServeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ExecInput, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// The agent's half of `Run`. The first message of the agent is `ticket`. The responses end when the client has
         /// disconnected, or when it has received the end of the command.
@@ -6687,7 +6991,10 @@ pub mod exec_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6742,17 +7049,22 @@ pub mod exec_server {
                 "/swarmlet.v1.Exec/Run" => {
                     #[allow(non_camel_case_types)]
                     struct RunSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::StreamingService<super::ExecInput> for RunSvc<T> {
+                    impl<T: Exec> tonic::server::StreamingService<super::ExecInput>
+                    for RunSvc<T> {
                         type Response = super::ExecOutput;
                         type ResponseStream = T::RunStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::ExecInput>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Exec>::run(&inner, request).await };
+                            let fut = async move {
+                                <T as Exec>::run(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6781,15 +7093,21 @@ pub mod exec_server {
                 "/swarmlet.v1.Exec/AskAgent" => {
                     #[allow(non_camel_case_types)]
                     struct AskAgentSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::UnaryService<super::AskAgentRequest> for AskAgentSvc<T> {
+                    impl<T: Exec> tonic::server::UnaryService<super::AskAgentRequest>
+                    for AskAgentSvc<T> {
                         type Response = super::AskAgentResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AskAgentRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Exec>::ask_agent(&inner, request).await };
+                            let fut = async move {
+                                <T as Exec>::ask_agent(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6818,17 +7136,22 @@ pub mod exec_server {
                 "/swarmlet.v1.Exec/Serve" => {
                     #[allow(non_camel_case_types)]
                     struct ServeSvc<T: Exec>(pub Arc<T>);
-                    impl<T: Exec> tonic::server::StreamingService<super::ExecOutput> for ServeSvc<T> {
+                    impl<T: Exec> tonic::server::StreamingService<super::ExecOutput>
+                    for ServeSvc<T> {
                         type Response = super::ExecInput;
                         type ResponseStream = T::ServeStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::ExecOutput>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Exec>::serve(&inner, request).await };
+                            let fut = async move {
+                                <T as Exec>::serve(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6854,19 +7177,25 @@ pub mod exec_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6993,10 +7322,7 @@ pub struct RequireVolumesRequest {
 pub struct RequireVolumesResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(
-        oneof = "agent_message::Kind",
-        tags = "1, 2, 3, 4, 5, 40, 100, 60, 800"
-    )]
+    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5, 40, 100, 60, 800")]
     pub kind: ::core::option::Option<agent_message::Kind>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -7334,10 +7660,10 @@ pub mod dispatcher_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Sends assignments to agents and receives their reports. Every manager serves it. Callers: every node.
     #[derive(Debug, Clone)]
     pub struct DispatcherClient<T> {
@@ -7377,13 +7703,14 @@ pub mod dispatcher_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             DispatcherClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7426,11 +7753,18 @@ pub mod dispatcher_client {
             tonic::Response<tonic::codec::Streaming<super::ManagerMessage>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Dispatcher/Session");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Dispatcher/Session",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Dispatcher", "Session"));
@@ -7445,7 +7779,7 @@ pub mod dispatcher_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DispatcherServer.
@@ -7454,7 +7788,8 @@ pub mod dispatcher_server {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ManagerMessage, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// One stream per connected node. The agent opens it with `hello`.
         async fn session(
@@ -7484,7 +7819,10 @@ pub mod dispatcher_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7539,18 +7877,26 @@ pub mod dispatcher_server {
                 "/swarmlet.v1.Dispatcher/Session" => {
                     #[allow(non_camel_case_types)]
                     struct SessionSvc<T: Dispatcher>(pub Arc<T>);
-                    impl<T: Dispatcher> tonic::server::StreamingService<super::AgentMessage> for SessionSvc<T> {
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::StreamingService<super::AgentMessage>
+                    for SessionSvc<T> {
                         type Response = super::ManagerMessage;
                         type ResponseStream = T::SessionStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::AgentMessage>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::AgentMessage>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Dispatcher>::session(&inner, request).await };
+                            let fut = async move {
+                                <T as Dispatcher>::session(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7576,19 +7922,25 @@ pub mod dispatcher_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -7746,10 +8098,10 @@ pub mod ca_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// The cluster's certificate authority. Every manager serves it; followers forward calls to the leader.
     #[derive(Debug, Clone)]
     pub struct CaClient<T> {
@@ -7781,18 +8133,22 @@ pub mod ca_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> CaClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CaClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CaClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7832,14 +8188,18 @@ pub mod ca_client {
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
         ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Ca/Join");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Ca", "Join"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Ca", "Join"));
             self.inner.unary(req, path, codec).await
         }
         /// Tells a host that is about to join how the cluster sees it. Callers: as for Join.
@@ -7847,14 +8207,18 @@ pub mod ca_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CheckRequest>,
         ) -> std::result::Result<tonic::Response<super::CheckResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Ca/Check");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Ca", "Check"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Ca", "Check"));
             self.inner.unary(req, path, codec).await
         }
         /// Issues a new certificate for the caller's own node. Callers: every node.
@@ -7862,14 +8226,18 @@ pub mod ca_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RenewRequest>,
         ) -> std::result::Result<tonic::Response<super::RenewResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Ca/Renew");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Ca", "Renew"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Ca", "Renew"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -7881,7 +8249,7 @@ pub mod ca_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CaServer.
@@ -7925,7 +8293,10 @@ pub mod ca_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7980,15 +8351,21 @@ pub mod ca_server {
                 "/swarmlet.v1.Ca/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: Ca>(pub Arc<T>);
-                    impl<T: Ca> tonic::server::UnaryService<super::JoinRequest> for JoinSvc<T> {
+                    impl<T: Ca> tonic::server::UnaryService<super::JoinRequest>
+                    for JoinSvc<T> {
                         type Response = super::JoinResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::JoinRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Ca>::join(&inner, request).await };
+                            let fut = async move {
+                                <T as Ca>::join(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8017,15 +8394,21 @@ pub mod ca_server {
                 "/swarmlet.v1.Ca/Check" => {
                     #[allow(non_camel_case_types)]
                     struct CheckSvc<T: Ca>(pub Arc<T>);
-                    impl<T: Ca> tonic::server::UnaryService<super::CheckRequest> for CheckSvc<T> {
+                    impl<T: Ca> tonic::server::UnaryService<super::CheckRequest>
+                    for CheckSvc<T> {
                         type Response = super::CheckResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CheckRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Ca>::check(&inner, request).await };
+                            let fut = async move {
+                                <T as Ca>::check(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8054,15 +8437,21 @@ pub mod ca_server {
                 "/swarmlet.v1.Ca/Renew" => {
                     #[allow(non_camel_case_types)]
                     struct RenewSvc<T: Ca>(pub Arc<T>);
-                    impl<T: Ca> tonic::server::UnaryService<super::RenewRequest> for RenewSvc<T> {
+                    impl<T: Ca> tonic::server::UnaryService<super::RenewRequest>
+                    for RenewSvc<T> {
                         type Response = super::RenewResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RenewRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Ca>::renew(&inner, request).await };
+                            let fut = async move {
+                                <T as Ca>::renew(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8088,19 +8477,25 @@ pub mod ca_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -8271,10 +8666,10 @@ pub mod cleanup_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// What a node may remove from its disk. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug, Clone)]
     pub struct CleanupClient<T> {
@@ -8314,13 +8709,14 @@ pub mod cleanup_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CleanupClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8359,12 +8755,22 @@ pub mod cleanup_client {
         pub async fn find_needs(
             &mut self,
             request: impl tonic::IntoRequest<super::FindNeedsRequest>,
-        ) -> std::result::Result<tonic::Response<super::FindNeedsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::FindNeedsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Cleanup/FindNeeds");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Cleanup/FindNeeds",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Cleanup", "FindNeeds"));
@@ -8379,7 +8785,7 @@ pub mod cleanup_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CleanupServer.
@@ -8389,7 +8795,10 @@ pub mod cleanup_server {
         async fn find_needs(
             &self,
             request: tonic::Request<super::FindNeedsRequest>,
-        ) -> std::result::Result<tonic::Response<super::FindNeedsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::FindNeedsResponse>,
+            tonic::Status,
+        >;
     }
     /// What a node may remove from its disk. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug)]
@@ -8413,7 +8822,10 @@ pub mod cleanup_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -8468,16 +8880,21 @@ pub mod cleanup_server {
                 "/swarmlet.v1.Cleanup/FindNeeds" => {
                     #[allow(non_camel_case_types)]
                     struct FindNeedsSvc<T: Cleanup>(pub Arc<T>);
-                    impl<T: Cleanup> tonic::server::UnaryService<super::FindNeedsRequest> for FindNeedsSvc<T> {
+                    impl<T: Cleanup> tonic::server::UnaryService<super::FindNeedsRequest>
+                    for FindNeedsSvc<T> {
                         type Response = super::FindNeedsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FindNeedsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cleanup>::find_needs(&inner, request).await };
+                            let fut = async move {
+                                <T as Cleanup>::find_needs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8503,19 +8920,25 @@ pub mod cleanup_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -8674,10 +9097,10 @@ pub mod local_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Requests of the command line to the daemon on the same machine, whether or not it belongs to a cluster. Served
     /// only on the local socket.
     #[derive(Debug, Clone)]
@@ -8718,13 +9141,14 @@ pub mod local_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LocalClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8763,68 +9187,97 @@ pub mod local_client {
             &mut self,
             request: impl tonic::IntoRequest<super::InfoRequest>,
         ) -> std::result::Result<tonic::Response<super::InfoResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Info");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Local", "Info"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Info"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn init(
             &mut self,
             request: impl tonic::IntoRequest<super::InitRequest>,
         ) -> std::result::Result<tonic::Response<super::InitResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Init");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Local", "Init"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Init"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::LocalJoinRequest>,
-        ) -> std::result::Result<tonic::Response<super::LocalJoinResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::LocalJoinResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Join");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Local", "Join"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Join"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn leave(
             &mut self,
             request: impl tonic::IntoRequest<super::LeaveRequest>,
         ) -> std::result::Result<tonic::Response<super::LeaveResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Leave");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Local", "Leave"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Local", "Leave"));
             self.inner.unary(req, path, codec).await
         }
         /// The problems of the node and of the cluster, as far as the node knows them.
         pub async fn diagnose(
             &mut self,
             request: impl tonic::IntoRequest<super::DiagnoseRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiagnoseResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DiagnoseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Local/Diagnose");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Local/Diagnose",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Local", "Diagnose"));
@@ -8839,7 +9292,7 @@ pub mod local_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalServer.
@@ -8856,7 +9309,10 @@ pub mod local_server {
         async fn join(
             &self,
             request: tonic::Request<super::LocalJoinRequest>,
-        ) -> std::result::Result<tonic::Response<super::LocalJoinResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::LocalJoinResponse>,
+            tonic::Status,
+        >;
         async fn leave(
             &self,
             request: tonic::Request<super::LeaveRequest>,
@@ -8865,7 +9321,10 @@ pub mod local_server {
         async fn diagnose(
             &self,
             request: tonic::Request<super::DiagnoseRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiagnoseResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DiagnoseResponse>,
+            tonic::Status,
+        >;
     }
     /// Requests of the command line to the daemon on the same machine, whether or not it belongs to a cluster. Served
     /// only on the local socket.
@@ -8890,7 +9349,10 @@ pub mod local_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -8945,15 +9407,21 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Info" => {
                     #[allow(non_camel_case_types)]
                     struct InfoSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::InfoRequest> for InfoSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::InfoRequest>
+                    for InfoSvc<T> {
                         type Response = super::InfoResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InfoRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Local>::info(&inner, request).await };
+                            let fut = async move {
+                                <T as Local>::info(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8982,15 +9450,21 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Init" => {
                     #[allow(non_camel_case_types)]
                     struct InitSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::InitRequest> for InitSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::InitRequest>
+                    for InitSvc<T> {
                         type Response = super::InitResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InitRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Local>::init(&inner, request).await };
+                            let fut = async move {
+                                <T as Local>::init(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9019,15 +9493,21 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::LocalJoinRequest> for JoinSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::LocalJoinRequest>
+                    for JoinSvc<T> {
                         type Response = super::LocalJoinResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LocalJoinRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Local>::join(&inner, request).await };
+                            let fut = async move {
+                                <T as Local>::join(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9056,15 +9536,21 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Leave" => {
                     #[allow(non_camel_case_types)]
                     struct LeaveSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::LeaveRequest> for LeaveSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::LeaveRequest>
+                    for LeaveSvc<T> {
                         type Response = super::LeaveResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LeaveRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Local>::leave(&inner, request).await };
+                            let fut = async move {
+                                <T as Local>::leave(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9093,15 +9579,21 @@ pub mod local_server {
                 "/swarmlet.v1.Local/Diagnose" => {
                     #[allow(non_camel_case_types)]
                     struct DiagnoseSvc<T: Local>(pub Arc<T>);
-                    impl<T: Local> tonic::server::UnaryService<super::DiagnoseRequest> for DiagnoseSvc<T> {
+                    impl<T: Local> tonic::server::UnaryService<super::DiagnoseRequest>
+                    for DiagnoseSvc<T> {
                         type Response = super::DiagnoseResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiagnoseRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Local>::diagnose(&inner, request).await };
+                            let fut = async move {
+                                <T as Local>::diagnose(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9127,19 +9619,25 @@ pub mod local_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -9587,10 +10085,10 @@ pub mod notifications_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Messages about failures, which the leader posts to a URL. Followers forward calls to the leader. Callers: managers.
     /// No answer contains the URL.
     #[derive(Debug, Clone)]
@@ -9631,13 +10129,14 @@ pub mod notifications_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NotificationsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -9677,12 +10176,18 @@ pub mod notifications_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SetNotifyUrlRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Notifications/SetNotifyUrl");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notifications/SetNotifyUrl",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Notifications", "SetNotifyUrl"));
@@ -9693,12 +10198,18 @@ pub mod notifications_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NotifierRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Notifications/TestNotifier");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notifications/TestNotifier",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Notifications", "TestNotifier"));
@@ -9708,17 +10219,21 @@ pub mod notifications_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NotifierRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Notifications/InspectNotifier");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notifications/InspectNotifier",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.Notifications",
-                "InspectNotifier",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Notifications", "InspectNotifier"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -9730,7 +10245,7 @@ pub mod notifications_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NotificationsServer.
@@ -9774,7 +10289,10 @@ pub mod notifications_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -9829,11 +10347,15 @@ pub mod notifications_server {
                 "/swarmlet.v1.Notifications/SetNotifyUrl" => {
                     #[allow(non_camel_case_types)]
                     struct SetNotifyUrlSvc<T: Notifications>(pub Arc<T>);
-                    impl<T: Notifications> tonic::server::UnaryService<super::SetNotifyUrlRequest>
-                        for SetNotifyUrlSvc<T>
-                    {
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::SetNotifyUrlRequest>
+                    for SetNotifyUrlSvc<T> {
                         type Response = super::NotifierStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetNotifyUrlRequest>,
@@ -9870,9 +10392,15 @@ pub mod notifications_server {
                 "/swarmlet.v1.Notifications/TestNotifier" => {
                     #[allow(non_camel_case_types)]
                     struct TestNotifierSvc<T: Notifications>(pub Arc<T>);
-                    impl<T: Notifications> tonic::server::UnaryService<super::NotifierRequest> for TestNotifierSvc<T> {
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::NotifierRequest>
+                    for TestNotifierSvc<T> {
                         type Response = super::NotifierStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NotifierRequest>,
@@ -9909,18 +10437,23 @@ pub mod notifications_server {
                 "/swarmlet.v1.Notifications/InspectNotifier" => {
                     #[allow(non_camel_case_types)]
                     struct InspectNotifierSvc<T: Notifications>(pub Arc<T>);
-                    impl<T: Notifications> tonic::server::UnaryService<super::NotifierRequest>
-                        for InspectNotifierSvc<T>
-                    {
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::NotifierRequest>
+                    for InspectNotifierSvc<T> {
                         type Response = super::NotifierStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NotifierRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Notifications>::inspect_notifier(&inner, request).await
+                                <T as Notifications>::inspect_notifier(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -9947,19 +10480,25 @@ pub mod notifications_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -9994,7 +10533,10 @@ pub struct Proposal {
     pub format: u32,
     /// Why deciders proposed commands, by the positions of the commands. Only events contain this.
     #[prost(btree_map = "uint32, string", tag = "620")]
-    pub reasons: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
+    pub reasons: ::prost::alloc::collections::BTreeMap<
+        u32,
+        ::prost::alloc::string::String,
+    >,
 }
 /// One change. An unknown kind is decoded as absent, and the reader stops.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10660,10 +11202,10 @@ pub mod local_backups_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Backups of the cluster's state. Served only on the local socket, because a restore may create the node. A backup is
     /// one message: managers hold the whole state in memory anyway.
     #[derive(Debug, Clone)]
@@ -10704,13 +11246,14 @@ pub mod local_backups_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LocalBackupsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -10748,14 +11291,22 @@ pub mod local_backups_client {
         pub async fn show_backup_key(
             &mut self,
             request: impl tonic::IntoRequest<super::ShowBackupKeyRequest>,
-        ) -> std::result::Result<tonic::Response<super::ShowBackupKeyResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ShowBackupKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/ShowBackupKey");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBackups/ShowBackupKey",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "ShowBackupKey"));
@@ -10764,14 +11315,22 @@ pub mod local_backups_client {
         pub async fn save_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::SaveClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::SaveClusterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SaveClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/SaveCluster");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBackups/SaveCluster",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "SaveCluster"));
@@ -10780,32 +11339,46 @@ pub mod local_backups_client {
         pub async fn restore_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RestoreClusterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/RestoreCluster");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBackups/RestoreCluster",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.LocalBackups",
-                "RestoreCluster",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "RestoreCluster"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_returning(
             &mut self,
             request: impl tonic::IntoRequest<super::ListReturningRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListReturningResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListReturningResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.LocalBackups/ListReturning");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBackups/ListReturning",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "ListReturning"));
@@ -10820,7 +11393,7 @@ pub mod local_backups_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalBackupsServer.
@@ -10829,19 +11402,31 @@ pub mod local_backups_server {
         async fn show_backup_key(
             &self,
             request: tonic::Request<super::ShowBackupKeyRequest>,
-        ) -> std::result::Result<tonic::Response<super::ShowBackupKeyResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ShowBackupKeyResponse>,
+            tonic::Status,
+        >;
         async fn save_cluster(
             &self,
             request: tonic::Request<super::SaveClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::SaveClusterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SaveClusterResponse>,
+            tonic::Status,
+        >;
         async fn restore_cluster(
             &self,
             request: tonic::Request<super::RestoreClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RestoreClusterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreClusterResponse>,
+            tonic::Status,
+        >;
         async fn list_returning(
             &self,
             request: tonic::Request<super::ListReturningRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListReturningResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListReturningResponse>,
+            tonic::Status,
+        >;
     }
     /// Backups of the cluster's state. Served only on the local socket, because a restore may create the node. A backup is
     /// one message: managers hold the whole state in memory anyway.
@@ -10866,7 +11451,10 @@ pub mod local_backups_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -10921,11 +11509,15 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/ShowBackupKey" => {
                     #[allow(non_camel_case_types)]
                     struct ShowBackupKeySvc<T: LocalBackups>(pub Arc<T>);
-                    impl<T: LocalBackups> tonic::server::UnaryService<super::ShowBackupKeyRequest>
-                        for ShowBackupKeySvc<T>
-                    {
+                    impl<
+                        T: LocalBackups,
+                    > tonic::server::UnaryService<super::ShowBackupKeyRequest>
+                    for ShowBackupKeySvc<T> {
                         type Response = super::ShowBackupKeyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ShowBackupKeyRequest>,
@@ -10962,9 +11554,15 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/SaveCluster" => {
                     #[allow(non_camel_case_types)]
                     struct SaveClusterSvc<T: LocalBackups>(pub Arc<T>);
-                    impl<T: LocalBackups> tonic::server::UnaryService<super::SaveClusterRequest> for SaveClusterSvc<T> {
+                    impl<
+                        T: LocalBackups,
+                    > tonic::server::UnaryService<super::SaveClusterRequest>
+                    for SaveClusterSvc<T> {
                         type Response = super::SaveClusterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SaveClusterRequest>,
@@ -11001,11 +11599,15 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/RestoreCluster" => {
                     #[allow(non_camel_case_types)]
                     struct RestoreClusterSvc<T: LocalBackups>(pub Arc<T>);
-                    impl<T: LocalBackups> tonic::server::UnaryService<super::RestoreClusterRequest>
-                        for RestoreClusterSvc<T>
-                    {
+                    impl<
+                        T: LocalBackups,
+                    > tonic::server::UnaryService<super::RestoreClusterRequest>
+                    for RestoreClusterSvc<T> {
                         type Response = super::RestoreClusterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RestoreClusterRequest>,
@@ -11042,11 +11644,15 @@ pub mod local_backups_server {
                 "/swarmlet.v1.LocalBackups/ListReturning" => {
                     #[allow(non_camel_case_types)]
                     struct ListReturningSvc<T: LocalBackups>(pub Arc<T>);
-                    impl<T: LocalBackups> tonic::server::UnaryService<super::ListReturningRequest>
-                        for ListReturningSvc<T>
-                    {
+                    impl<
+                        T: LocalBackups,
+                    > tonic::server::UnaryService<super::ListReturningRequest>
+                    for ListReturningSvc<T> {
                         type Response = super::ListReturningResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListReturningRequest>,
@@ -11080,19 +11686,25 @@ pub mod local_backups_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -11121,10 +11733,10 @@ pub mod restores_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// How the manager that serves `LocalBackups` reaches the log. Only the leader answers.
     #[derive(Debug, Clone)]
     pub struct RestoresClient<T> {
@@ -11164,13 +11776,14 @@ pub mod restores_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RestoresClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -11208,13 +11821,22 @@ pub mod restores_client {
         pub async fn propose_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::ProposeRestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeRestoreResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ProposeRestoreResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Restores/ProposeRestore");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Restores/ProposeRestore",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Restores", "ProposeRestore"));
@@ -11229,7 +11851,7 @@ pub mod restores_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RestoresServer.
@@ -11238,7 +11860,10 @@ pub mod restores_server {
         async fn propose_restore(
             &self,
             request: tonic::Request<super::ProposeRestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeRestoreResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ProposeRestoreResponse>,
+            tonic::Status,
+        >;
     }
     /// How the manager that serves `LocalBackups` reaches the log. Only the leader answers.
     #[derive(Debug)]
@@ -11262,7 +11887,10 @@ pub mod restores_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -11317,11 +11945,15 @@ pub mod restores_server {
                 "/swarmlet.v1.Restores/ProposeRestore" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeRestoreSvc<T: Restores>(pub Arc<T>);
-                    impl<T: Restores> tonic::server::UnaryService<super::ProposeRestoreRequest>
-                        for ProposeRestoreSvc<T>
-                    {
+                    impl<
+                        T: Restores,
+                    > tonic::server::UnaryService<super::ProposeRestoreRequest>
+                    for ProposeRestoreSvc<T> {
                         type Response = super::ProposeRestoreResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ProposeRestoreRequest>,
@@ -11355,19 +11987,25 @@ pub mod restores_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -11603,7 +12241,10 @@ pub struct Entries {
     #[prost(message, repeated, tag = "8")]
     pub platforms: ::prost::alloc::vec::Vec<Platform>,
     #[prost(btree_map = "string, uint64", tag = "9")]
-    pub generic: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub generic: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<Attachment>,
     #[prost(message, repeated, tag = "450")]
@@ -12197,10 +12838,10 @@ pub mod control_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Requests of the command line to the cluster. Every manager serves them on its local socket, and followers
     /// forward them to the leader. Callers over the network: only managers.
     #[derive(Debug, Clone)]
@@ -12241,13 +12882,14 @@ pub mod control_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ControlClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -12285,13 +12927,22 @@ pub mod control_client {
         pub async fn inspect_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::InspectClusterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::InspectClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/InspectCluster");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/InspectCluster",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "InspectCluster"));
@@ -12300,13 +12951,22 @@ pub mod control_client {
         pub async fn update_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateClusterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateCluster");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UpdateCluster",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateCluster"));
@@ -12315,12 +12975,22 @@ pub mod control_client {
         pub async fn list_nodes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListNodes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListNodes",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListNodes"));
@@ -12329,13 +12999,22 @@ pub mod control_client {
         pub async fn update_node(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateNodeResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UpdateNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateNode"));
@@ -12344,13 +13023,22 @@ pub mod control_client {
         pub async fn remove_node(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveNodeResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RemoveNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveNode"));
@@ -12359,13 +13047,22 @@ pub mod control_client {
         pub async fn create_service(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateServiceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/CreateService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/CreateService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "CreateService"));
@@ -12374,13 +13071,22 @@ pub mod control_client {
         pub async fn update_service(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateServiceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UpdateService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateService"));
@@ -12389,13 +13095,22 @@ pub mod control_client {
         pub async fn rollback_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RollbackServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::RollbackServiceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RollbackServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RollbackService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RollbackService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RollbackService"));
@@ -12404,13 +13119,22 @@ pub mod control_client {
         pub async fn remove_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveServiceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RemoveService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveService"));
@@ -12420,14 +13144,22 @@ pub mod control_client {
         pub async fn rebalance_service(
             &mut self,
             request: impl tonic::IntoRequest<super::RebalanceServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::RebalanceServiceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RebalanceServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RebalanceService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RebalanceService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RebalanceService"));
@@ -12436,13 +13168,22 @@ pub mod control_client {
         pub async fn list_services(
             &mut self,
             request: impl tonic::IntoRequest<super::ListServicesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListServicesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListServicesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListServices");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListServices",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListServices"));
@@ -12454,11 +13195,18 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ResolveImageRequest>,
         ) -> std::result::Result<tonic::Response<super::ImageAnswer>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ResolveImage");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ResolveImage",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ResolveImage"));
@@ -12469,11 +13217,18 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DeployRequest>,
         ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/Deploy");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/Deploy",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "Deploy"));
@@ -12484,11 +13239,18 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RollbackStackRequest>,
         ) -> std::result::Result<tonic::Response<super::DeployResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RollbackStack");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RollbackStack",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RollbackStack"));
@@ -12499,12 +13261,18 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RollbackStackRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/PlanStackRollback");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/PlanStackRollback",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "PlanStackRollback"));
@@ -12513,13 +13281,22 @@ pub mod control_client {
         pub async fn list_deployments(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDeploymentsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListDeploymentsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeploymentsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListDeployments");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListDeployments",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListDeployments"));
@@ -12530,26 +13307,41 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::JudgeRequest>,
         ) -> std::result::Result<tonic::Response<super::JudgeResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/Judge");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/Judge",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Control", "Judge"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Control", "Judge"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn create_network(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNetworkRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateNetworkResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateNetworkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/CreateNetwork");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/CreateNetwork",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "CreateNetwork"));
@@ -12558,13 +13350,22 @@ pub mod control_client {
         pub async fn remove_network(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveNetworkResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveNetworkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveNetwork");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RemoveNetwork",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveNetwork"));
@@ -12573,13 +13374,22 @@ pub mod control_client {
         pub async fn list_networks(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNetworksRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNetworksResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNetworksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListNetworks");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListNetworks",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListNetworks"));
@@ -12588,13 +13398,22 @@ pub mod control_client {
         pub async fn create_file(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateFileResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateFileResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/CreateFile");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/CreateFile",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "CreateFile"));
@@ -12603,13 +13422,22 @@ pub mod control_client {
         pub async fn remove_file(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveFileResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFileResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveFile");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RemoveFile",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveFile"));
@@ -12619,13 +13447,22 @@ pub mod control_client {
         pub async fn update_file(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateFileResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateFileResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UpdateFile");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UpdateFile",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UpdateFile"));
@@ -12634,12 +13471,22 @@ pub mod control_client {
         pub async fn list_files(
             &mut self,
             request: impl tonic::IntoRequest<super::ListFilesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListFilesResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListFilesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListFiles");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListFiles",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListFiles"));
@@ -12648,13 +13495,22 @@ pub mod control_client {
         pub async fn list_volumes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListVolumesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListVolumesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListVolumesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListVolumes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListVolumes",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListVolumes"));
@@ -12664,13 +13520,22 @@ pub mod control_client {
         pub async fn remove_volume(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveVolumeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveVolumeResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveVolumeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveVolume");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RemoveVolume",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveVolume"));
@@ -12680,13 +13545,22 @@ pub mod control_client {
         pub async fn use_volume(
             &mut self,
             request: impl tonic::IntoRequest<super::VolumeCopyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeCopyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/UseVolume");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/UseVolume",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "UseVolume"));
@@ -12696,14 +13570,22 @@ pub mod control_client {
         pub async fn remove_volume_copy(
             &mut self,
             request: impl tonic::IntoRequest<super::VolumeCopyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeCopyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RemoveVolumeCopy");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RemoveVolumeCopy",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RemoveVolumeCopy"));
@@ -12713,13 +13595,22 @@ pub mod control_client {
         pub async fn require_volumes(
             &mut self,
             request: impl tonic::IntoRequest<super::RequireVolumesRequest>,
-        ) -> std::result::Result<tonic::Response<super::RequireVolumesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RequireVolumesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RequireVolumes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RequireVolumes",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RequireVolumes"));
@@ -12728,14 +13619,22 @@ pub mod control_client {
         pub async fn list_certificates(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCertificatesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListCertificatesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListCertificates");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListCertificates",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListCertificates"));
@@ -12745,14 +13644,22 @@ pub mod control_client {
         pub async fn renew_certificate(
             &mut self,
             request: impl tonic::IntoRequest<super::RenewCertificateRequest>,
-        ) -> std::result::Result<tonic::Response<super::RenewCertificateResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RenewCertificateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/RenewCertificate");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/RenewCertificate",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "RenewCertificate"));
@@ -12762,13 +13669,22 @@ pub mod control_client {
         pub async fn set_authority(
             &mut self,
             request: impl tonic::IntoRequest<super::SetAuthorityRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetAuthorityResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetAuthorityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/SetAuthority");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/SetAuthority",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "SetAuthority"));
@@ -12777,12 +13693,22 @@ pub mod control_client {
         pub async fn list_tasks(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTasksRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTasksResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTasksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/ListTasks");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/ListTasks",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "ListTasks"));
@@ -12796,11 +13722,18 @@ pub mod control_client {
             tonic::Response<tonic::codec::Streaming<super::WatchServiceResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/WatchService");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/WatchService",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "WatchService"));
@@ -12811,25 +13744,39 @@ pub mod control_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PlanRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/Plan");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Control", "Plan"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Control", "Plan"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn join_token(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::JoinTokenResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::JoinTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Control/JoinToken");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Control/JoinToken",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Control", "JoinToken"));
@@ -12844,7 +13791,7 @@ pub mod control_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
@@ -12853,48 +13800,81 @@ pub mod control_server {
         async fn inspect_cluster(
             &self,
             request: tonic::Request<super::InspectClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::InspectClusterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::InspectClusterResponse>,
+            tonic::Status,
+        >;
         async fn update_cluster(
             &self,
             request: tonic::Request<super::UpdateClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateClusterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateClusterResponse>,
+            tonic::Status,
+        >;
         async fn list_nodes(
             &self,
             request: tonic::Request<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        >;
         async fn update_node(
             &self,
             request: tonic::Request<super::UpdateNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateNodeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateNodeResponse>,
+            tonic::Status,
+        >;
         async fn remove_node(
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveNodeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveNodeResponse>,
+            tonic::Status,
+        >;
         async fn create_service(
             &self,
             request: tonic::Request<super::CreateServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateServiceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateServiceResponse>,
+            tonic::Status,
+        >;
         async fn update_service(
             &self,
             request: tonic::Request<super::UpdateServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateServiceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateServiceResponse>,
+            tonic::Status,
+        >;
         async fn rollback_service(
             &self,
             request: tonic::Request<super::RollbackServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::RollbackServiceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RollbackServiceResponse>,
+            tonic::Status,
+        >;
         async fn remove_service(
             &self,
             request: tonic::Request<super::RemoveServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveServiceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveServiceResponse>,
+            tonic::Status,
+        >;
         /// Moves tasks to nodes that have fewer of them.
         async fn rebalance_service(
             &self,
             request: tonic::Request<super::RebalanceServiceRequest>,
-        ) -> std::result::Result<tonic::Response<super::RebalanceServiceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RebalanceServiceResponse>,
+            tonic::Status,
+        >;
         async fn list_services(
             &self,
             request: tonic::Request<super::ListServicesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListServicesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListServicesResponse>,
+            tonic::Status,
+        >;
         /// Asks a registry about an image. A client that changes many services asks first, once for each image, and sends the
         /// answers with its changes.
         async fn resolve_image(
@@ -12919,7 +13899,10 @@ pub mod control_server {
         async fn list_deployments(
             &self,
             request: tonic::Request<super::ListDeploymentsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListDeploymentsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeploymentsResponse>,
+            tonic::Status,
+        >;
         /// Tells whether services, or those of a deployment, run as specified.
         async fn judge(
             &self,
@@ -12928,84 +13911,136 @@ pub mod control_server {
         async fn create_network(
             &self,
             request: tonic::Request<super::CreateNetworkRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateNetworkResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateNetworkResponse>,
+            tonic::Status,
+        >;
         async fn remove_network(
             &self,
             request: tonic::Request<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveNetworkResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveNetworkResponse>,
+            tonic::Status,
+        >;
         async fn list_networks(
             &self,
             request: tonic::Request<super::ListNetworksRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNetworksResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNetworksResponse>,
+            tonic::Status,
+        >;
         async fn create_file(
             &self,
             request: tonic::Request<super::CreateFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateFileResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateFileResponse>,
+            tonic::Status,
+        >;
         async fn remove_file(
             &self,
             request: tonic::Request<super::RemoveFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveFileResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFileResponse>,
+            tonic::Status,
+        >;
         /// Replaces the labels of a secret or a config.
         async fn update_file(
             &self,
             request: tonic::Request<super::UpdateFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateFileResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateFileResponse>,
+            tonic::Status,
+        >;
         async fn list_files(
             &self,
             request: tonic::Request<super::ListFilesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListFilesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListFilesResponse>,
+            tonic::Status,
+        >;
         async fn list_volumes(
             &self,
             request: tonic::Request<super::ListVolumesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListVolumesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListVolumesResponse>,
+            tonic::Status,
+        >;
         /// Forgets which node has the data of a volume. The data stays on that node.
         async fn remove_volume(
             &self,
             request: tonic::Request<super::RemoveVolumeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveVolumeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveVolumeResponse>,
+            tonic::Status,
+        >;
         /// Makes the copy on a node the one that tasks use.
         async fn use_volume(
             &self,
             request: tonic::Request<super::VolumeCopyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeCopyResponse>,
+            tonic::Status,
+        >;
         /// Asks a node to delete a copy that tasks do not use. The node's reports show the result.
         async fn remove_volume_copy(
             &self,
             request: tonic::Request<super::VolumeCopyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VolumeCopyResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeCopyResponse>,
+            tonic::Status,
+        >;
         /// Fails unless it is known where the data of external volumes is.
         async fn require_volumes(
             &self,
             request: tonic::Request<super::RequireVolumesRequest>,
-        ) -> std::result::Result<tonic::Response<super::RequireVolumesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RequireVolumesResponse>,
+            tonic::Status,
+        >;
         async fn list_certificates(
             &self,
             request: tonic::Request<super::ListCertificatesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListCertificatesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListCertificatesResponse>,
+            tonic::Status,
+        >;
         /// Makes the next order of a name due at once.
         async fn renew_certificate(
             &self,
             request: tonic::Request<super::RenewCertificateRequest>,
-        ) -> std::result::Result<tonic::Response<super::RenewCertificateResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RenewCertificateResponse>,
+            tonic::Status,
+        >;
         /// Chooses where certificates are ordered. The leader first checks that the authority answers.
         async fn set_authority(
             &self,
             request: tonic::Request<super::SetAuthorityRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetAuthorityResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetAuthorityResponse>,
+            tonic::Status,
+        >;
         async fn list_tasks(
             &self,
             request: tonic::Request<super::ListTasksRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTasksResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTasksResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the WatchService method.
         type WatchServiceStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchServiceResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends the tasks of a service, and again after every change, for command lines of version 0.1.
         async fn watch_service(
             &self,
             request: tonic::Request<super::WatchServiceRequest>,
-        ) -> std::result::Result<tonic::Response<Self::WatchServiceStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchServiceStream>,
+            tonic::Status,
+        >;
         /// Predicts the effect of changes without writing anything.
         async fn plan(
             &self,
@@ -13014,7 +14049,10 @@ pub mod control_server {
         async fn join_token(
             &self,
             request: tonic::Request<super::JoinTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::JoinTokenResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::JoinTokenResponse>,
+            tonic::Status,
+        >;
     }
     /// Requests of the command line to the cluster. Every manager serves them on its local socket, and followers
     /// forward them to the leader. Callers over the network: only managers.
@@ -13039,7 +14077,10 @@ pub mod control_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -13094,11 +14135,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/InspectCluster" => {
                     #[allow(non_camel_case_types)]
                     struct InspectClusterSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::InspectClusterRequest>
-                        for InspectClusterSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::InspectClusterRequest>
+                    for InspectClusterSvc<T> {
                         type Response = super::InspectClusterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InspectClusterRequest>,
@@ -13135,9 +14180,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateCluster" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateClusterSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::UpdateClusterRequest> for UpdateClusterSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::UpdateClusterRequest>
+                    for UpdateClusterSvc<T> {
                         type Response = super::UpdateClusterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateClusterRequest>,
@@ -13174,16 +14225,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListNodes" => {
                     #[allow(non_camel_case_types)]
                     struct ListNodesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListNodesRequest> for ListNodesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListNodesRequest>
+                    for ListNodesSvc<T> {
                         type Response = super::ListNodesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListNodesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::list_nodes(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_nodes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13212,16 +14268,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateNode" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateNodeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::UpdateNodeRequest> for UpdateNodeSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::UpdateNodeRequest>
+                    for UpdateNodeSvc<T> {
                         type Response = super::UpdateNodeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::update_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::update_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13250,16 +14313,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveNode" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveNodeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RemoveNodeRequest> for RemoveNodeSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RemoveNodeRequest>
+                    for RemoveNodeSvc<T> {
                         type Response = super::RemoveNodeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::remove_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::remove_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13288,9 +14358,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/CreateService" => {
                     #[allow(non_camel_case_types)]
                     struct CreateServiceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::CreateServiceRequest> for CreateServiceSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::CreateServiceRequest>
+                    for CreateServiceSvc<T> {
                         type Response = super::CreateServiceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateServiceRequest>,
@@ -13327,9 +14403,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateService" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateServiceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::UpdateServiceRequest> for UpdateServiceSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::UpdateServiceRequest>
+                    for UpdateServiceSvc<T> {
                         type Response = super::UpdateServiceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateServiceRequest>,
@@ -13366,11 +14448,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RollbackService" => {
                     #[allow(non_camel_case_types)]
                     struct RollbackServiceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RollbackServiceRequest>
-                        for RollbackServiceSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RollbackServiceRequest>
+                    for RollbackServiceSvc<T> {
                         type Response = super::RollbackServiceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RollbackServiceRequest>,
@@ -13407,9 +14493,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveService" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveServiceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RemoveServiceRequest> for RemoveServiceSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RemoveServiceRequest>
+                    for RemoveServiceSvc<T> {
                         type Response = super::RemoveServiceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveServiceRequest>,
@@ -13446,11 +14538,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RebalanceService" => {
                     #[allow(non_camel_case_types)]
                     struct RebalanceServiceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RebalanceServiceRequest>
-                        for RebalanceServiceSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RebalanceServiceRequest>
+                    for RebalanceServiceSvc<T> {
                         type Response = super::RebalanceServiceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RebalanceServiceRequest>,
@@ -13487,16 +14583,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListServices" => {
                     #[allow(non_camel_case_types)]
                     struct ListServicesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListServicesRequest> for ListServicesSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListServicesRequest>
+                    for ListServicesSvc<T> {
                         type Response = super::ListServicesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListServicesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::list_services(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_services(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13525,16 +14628,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ResolveImage" => {
                     #[allow(non_camel_case_types)]
                     struct ResolveImageSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ResolveImageRequest> for ResolveImageSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ResolveImageRequest>
+                    for ResolveImageSvc<T> {
                         type Response = super::ImageAnswer;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ResolveImageRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::resolve_image(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::resolve_image(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13563,15 +14673,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/Deploy" => {
                     #[allow(non_camel_case_types)]
                     struct DeploySvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::DeployRequest> for DeploySvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::DeployRequest>
+                    for DeploySvc<T> {
                         type Response = super::DeployResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeployRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::deploy(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::deploy(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13600,9 +14716,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RollbackStack" => {
                     #[allow(non_camel_case_types)]
                     struct RollbackStackSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RollbackStackRequest> for RollbackStackSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RollbackStackRequest>
+                    for RollbackStackSvc<T> {
                         type Response = super::DeployResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RollbackStackRequest>,
@@ -13639,11 +14761,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/PlanStackRollback" => {
                     #[allow(non_camel_case_types)]
                     struct PlanStackRollbackSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RollbackStackRequest>
-                        for PlanStackRollbackSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RollbackStackRequest>
+                    for PlanStackRollbackSvc<T> {
                         type Response = super::PlanResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RollbackStackRequest>,
@@ -13680,11 +14806,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListDeployments" => {
                     #[allow(non_camel_case_types)]
                     struct ListDeploymentsSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListDeploymentsRequest>
-                        for ListDeploymentsSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListDeploymentsRequest>
+                    for ListDeploymentsSvc<T> {
                         type Response = super::ListDeploymentsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListDeploymentsRequest>,
@@ -13721,15 +14851,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/Judge" => {
                     #[allow(non_camel_case_types)]
                     struct JudgeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::JudgeRequest> for JudgeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::JudgeRequest>
+                    for JudgeSvc<T> {
                         type Response = super::JudgeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::JudgeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::judge(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::judge(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13758,9 +14894,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/CreateNetwork" => {
                     #[allow(non_camel_case_types)]
                     struct CreateNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::CreateNetworkRequest> for CreateNetworkSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::CreateNetworkRequest>
+                    for CreateNetworkSvc<T> {
                         type Response = super::CreateNetworkResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateNetworkRequest>,
@@ -13797,9 +14939,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveNetwork" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RemoveNetworkRequest> for RemoveNetworkSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RemoveNetworkRequest>
+                    for RemoveNetworkSvc<T> {
                         type Response = super::RemoveNetworkResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveNetworkRequest>,
@@ -13836,16 +14984,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListNetworks" => {
                     #[allow(non_camel_case_types)]
                     struct ListNetworksSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListNetworksRequest> for ListNetworksSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListNetworksRequest>
+                    for ListNetworksSvc<T> {
                         type Response = super::ListNetworksResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListNetworksRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::list_networks(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_networks(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13874,16 +15029,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/CreateFile" => {
                     #[allow(non_camel_case_types)]
                     struct CreateFileSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::CreateFileRequest> for CreateFileSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::CreateFileRequest>
+                    for CreateFileSvc<T> {
                         type Response = super::CreateFileResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateFileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::create_file(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::create_file(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13912,16 +15074,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveFile" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveFileSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RemoveFileRequest> for RemoveFileSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RemoveFileRequest>
+                    for RemoveFileSvc<T> {
                         type Response = super::RemoveFileResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveFileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::remove_file(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::remove_file(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13950,16 +15119,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UpdateFile" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateFileSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::UpdateFileRequest> for UpdateFileSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::UpdateFileRequest>
+                    for UpdateFileSvc<T> {
                         type Response = super::UpdateFileResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateFileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::update_file(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::update_file(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13988,16 +15164,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListFiles" => {
                     #[allow(non_camel_case_types)]
                     struct ListFilesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListFilesRequest> for ListFilesSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListFilesRequest>
+                    for ListFilesSvc<T> {
                         type Response = super::ListFilesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListFilesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::list_files(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_files(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14026,16 +15207,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListVolumes" => {
                     #[allow(non_camel_case_types)]
                     struct ListVolumesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListVolumesRequest> for ListVolumesSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListVolumesRequest>
+                    for ListVolumesSvc<T> {
                         type Response = super::ListVolumesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListVolumesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::list_volumes(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_volumes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14064,16 +15252,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveVolume" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveVolumeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RemoveVolumeRequest> for RemoveVolumeSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RemoveVolumeRequest>
+                    for RemoveVolumeSvc<T> {
                         type Response = super::RemoveVolumeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveVolumeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::remove_volume(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::remove_volume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14102,16 +15297,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/UseVolume" => {
                     #[allow(non_camel_case_types)]
                     struct UseVolumeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::VolumeCopyRequest> for UseVolumeSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::VolumeCopyRequest>
+                    for UseVolumeSvc<T> {
                         type Response = super::VolumeCopyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::VolumeCopyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::use_volume(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::use_volume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14140,9 +15342,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RemoveVolumeCopy" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveVolumeCopySvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::VolumeCopyRequest> for RemoveVolumeCopySvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::VolumeCopyRequest>
+                    for RemoveVolumeCopySvc<T> {
                         type Response = super::VolumeCopyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::VolumeCopyRequest>,
@@ -14179,11 +15387,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RequireVolumes" => {
                     #[allow(non_camel_case_types)]
                     struct RequireVolumesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RequireVolumesRequest>
-                        for RequireVolumesSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RequireVolumesRequest>
+                    for RequireVolumesSvc<T> {
                         type Response = super::RequireVolumesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RequireVolumesRequest>,
@@ -14220,11 +15432,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListCertificates" => {
                     #[allow(non_camel_case_types)]
                     struct ListCertificatesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListCertificatesRequest>
-                        for ListCertificatesSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListCertificatesRequest>
+                    for ListCertificatesSvc<T> {
                         type Response = super::ListCertificatesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListCertificatesRequest>,
@@ -14261,11 +15477,15 @@ pub mod control_server {
                 "/swarmlet.v1.Control/RenewCertificate" => {
                     #[allow(non_camel_case_types)]
                     struct RenewCertificateSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RenewCertificateRequest>
-                        for RenewCertificateSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RenewCertificateRequest>
+                    for RenewCertificateSvc<T> {
                         type Response = super::RenewCertificateResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RenewCertificateRequest>,
@@ -14302,16 +15522,23 @@ pub mod control_server {
                 "/swarmlet.v1.Control/SetAuthority" => {
                     #[allow(non_camel_case_types)]
                     struct SetAuthoritySvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::SetAuthorityRequest> for SetAuthoritySvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::SetAuthorityRequest>
+                    for SetAuthoritySvc<T> {
                         type Response = super::SetAuthorityResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetAuthorityRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::set_authority(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::set_authority(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14340,16 +15567,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/ListTasks" => {
                     #[allow(non_camel_case_types)]
                     struct ListTasksSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListTasksRequest> for ListTasksSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::ListTasksRequest>
+                    for ListTasksSvc<T> {
                         type Response = super::ListTasksResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTasksRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::list_tasks(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_tasks(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14378,21 +15610,24 @@ pub mod control_server {
                 "/swarmlet.v1.Control/WatchService" => {
                     #[allow(non_camel_case_types)]
                     struct WatchServiceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control>
-                        tonic::server::ServerStreamingService<super::WatchServiceRequest>
-                        for WatchServiceSvc<T>
-                    {
+                    impl<
+                        T: Control,
+                    > tonic::server::ServerStreamingService<super::WatchServiceRequest>
+                    for WatchServiceSvc<T> {
                         type Response = super::WatchServiceResponse;
                         type ResponseStream = T::WatchServiceStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::WatchServiceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::watch_service(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::watch_service(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14421,15 +15656,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/Plan" => {
                     #[allow(non_camel_case_types)]
                     struct PlanSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::PlanRequest> for PlanSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::PlanRequest>
+                    for PlanSvc<T> {
                         type Response = super::PlanResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PlanRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::plan(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::plan(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14458,16 +15699,21 @@ pub mod control_server {
                 "/swarmlet.v1.Control/JoinToken" => {
                     #[allow(non_camel_case_types)]
                     struct JoinTokenSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::JoinTokenRequest> for JoinTokenSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::JoinTokenRequest>
+                    for JoinTokenSvc<T> {
                         type Response = super::JoinTokenResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::JoinTokenRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Control>::join_token(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::join_token(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14493,19 +15739,25 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -14612,10 +15864,10 @@ pub mod events_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// What happened to the cluster, and why. Every manager answers from its own replica, without a leader. Callers:
     /// managers.
     #[derive(Debug, Clone)]
@@ -14656,13 +15908,14 @@ pub mod events_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             EventsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -14705,11 +15958,18 @@ pub mod events_client {
             tonic::Response<tonic::codec::Streaming<super::ReadEventsResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Events/ReadEvents");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Events/ReadEvents",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Events", "ReadEvents"));
@@ -14724,7 +15984,7 @@ pub mod events_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EventsServer.
@@ -14733,7 +15993,8 @@ pub mod events_server {
         /// Server streaming response type for the ReadEvents method.
         type ReadEventsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReadEventsResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends the events that the manager has kept, and new ones if the client follows.
         async fn read_events(
@@ -14764,7 +16025,10 @@ pub mod events_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -14819,20 +16083,24 @@ pub mod events_server {
                 "/swarmlet.v1.Events/ReadEvents" => {
                     #[allow(non_camel_case_types)]
                     struct ReadEventsSvc<T: Events>(pub Arc<T>);
-                    impl<T: Events> tonic::server::ServerStreamingService<super::ReadEventsRequest>
-                        for ReadEventsSvc<T>
-                    {
+                    impl<
+                        T: Events,
+                    > tonic::server::ServerStreamingService<super::ReadEventsRequest>
+                    for ReadEventsSvc<T> {
                         type Response = super::ReadEventsResponse;
                         type ResponseStream = T::ReadEventsStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadEventsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Events>::read_events(&inner, request).await };
+                            let fut = async move {
+                                <T as Events>::read_events(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14858,19 +16126,25 @@ pub mod events_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -14992,10 +16266,10 @@ pub mod images_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// The images that the cluster stores. Followers forward calls to the leader. Callers: managers. `swarmlet_proto::blobs`
     /// has the client of a push.
     #[derive(Debug, Clone)]
@@ -15036,13 +16310,14 @@ pub mod images_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ImagesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -15082,11 +16357,18 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BlobOffers>,
         ) -> std::result::Result<tonic::Response<super::BlobNames>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/OfferBlobs");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/OfferBlobs",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "OfferBlobs"));
@@ -15097,11 +16379,18 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NamedImage>,
         ) -> std::result::Result<tonic::Response<super::ImagePut>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/PutImage");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/PutImage",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "PutImage"));
@@ -15111,11 +16400,18 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ListImagesRequest>,
         ) -> std::result::Result<tonic::Response<super::ImageList>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/ListImages");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/ListImages",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "ListImages"));
@@ -15126,11 +16422,18 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveImageRequest>,
         ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/RemoveImage");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/RemoveImage",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "RemoveImage"));
@@ -15141,11 +16444,18 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PruneImagesRequest>,
         ) -> std::result::Result<tonic::Response<super::RemovedImages>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/PruneImages");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/PruneImages",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "PruneImages"));
@@ -15156,11 +16466,18 @@ pub mod images_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BlobCopy>,
         ) -> std::result::Result<tonic::Response<super::CopyRecorded>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Images/RecordCopy");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Images/RecordCopy",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Images", "RecordCopy"));
@@ -15175,7 +16492,7 @@ pub mod images_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
@@ -15234,7 +16551,10 @@ pub mod images_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -15289,16 +16609,21 @@ pub mod images_server {
                 "/swarmlet.v1.Images/OfferBlobs" => {
                     #[allow(non_camel_case_types)]
                     struct OfferBlobsSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::BlobOffers> for OfferBlobsSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::BlobOffers>
+                    for OfferBlobsSvc<T> {
                         type Response = super::BlobNames;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BlobOffers>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Images>::offer_blobs(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::offer_blobs(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15327,16 +16652,21 @@ pub mod images_server {
                 "/swarmlet.v1.Images/PutImage" => {
                     #[allow(non_camel_case_types)]
                     struct PutImageSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::NamedImage> for PutImageSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::NamedImage>
+                    for PutImageSvc<T> {
                         type Response = super::ImagePut;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NamedImage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Images>::put_image(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::put_image(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15365,16 +16695,21 @@ pub mod images_server {
                 "/swarmlet.v1.Images/ListImages" => {
                     #[allow(non_camel_case_types)]
                     struct ListImagesSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::ListImagesRequest> for ListImagesSvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::ListImagesRequest>
+                    for ListImagesSvc<T> {
                         type Response = super::ImageList;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListImagesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Images>::list_images(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::list_images(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15403,16 +16738,23 @@ pub mod images_server {
                 "/swarmlet.v1.Images/RemoveImage" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveImageSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::RemoveImageRequest> for RemoveImageSvc<T> {
+                    impl<
+                        T: Images,
+                    > tonic::server::UnaryService<super::RemoveImageRequest>
+                    for RemoveImageSvc<T> {
                         type Response = super::RemovedImages;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveImageRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Images>::remove_image(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::remove_image(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15441,16 +16783,23 @@ pub mod images_server {
                 "/swarmlet.v1.Images/PruneImages" => {
                     #[allow(non_camel_case_types)]
                     struct PruneImagesSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::PruneImagesRequest> for PruneImagesSvc<T> {
+                    impl<
+                        T: Images,
+                    > tonic::server::UnaryService<super::PruneImagesRequest>
+                    for PruneImagesSvc<T> {
                         type Response = super::RemovedImages;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PruneImagesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Images>::prune_images(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::prune_images(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15479,16 +16828,21 @@ pub mod images_server {
                 "/swarmlet.v1.Images/RecordCopy" => {
                     #[allow(non_camel_case_types)]
                     struct RecordCopySvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::BlobCopy> for RecordCopySvc<T> {
+                    impl<T: Images> tonic::server::UnaryService<super::BlobCopy>
+                    for RecordCopySvc<T> {
                         type Response = super::CopyRecorded;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BlobCopy>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Images>::record_copy(&inner, request).await };
+                            let fut = async move {
+                                <T as Images>::record_copy(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15514,19 +16868,25 @@ pub mod images_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -15555,10 +16915,10 @@ pub mod blob_data_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// The contents of blobs. Every manager handles these calls itself. A body has the format of `swarmlet_proto::blobs`.
     #[derive(Debug, Clone)]
     pub struct BlobDataClient<T> {
@@ -15598,13 +16958,14 @@ pub mod blob_data_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BlobDataClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -15648,11 +17009,18 @@ pub mod blob_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/Upload");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/Upload",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Upload"));
@@ -15666,11 +17034,18 @@ pub mod blob_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/Download");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/Download",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Download"));
@@ -15681,11 +17056,18 @@ pub mod blob_data_client {
             &mut self,
             request: impl tonic::IntoRequest<super::FetchBlobRequest>,
         ) -> std::result::Result<tonic::Response<super::BlobFetched>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/Fetch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/Fetch",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "Fetch"));
@@ -15696,11 +17078,18 @@ pub mod blob_data_client {
             &mut self,
             request: impl tonic::IntoRequest<super::HandOverRequest>,
         ) -> std::result::Result<tonic::Response<super::HandedOver>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.BlobData/HandOver");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BlobData/HandOver",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.BlobData", "HandOver"));
@@ -15715,7 +17104,7 @@ pub mod blob_data_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BlobDataServer.
@@ -15724,7 +17113,8 @@ pub mod blob_data_server {
         /// Server streaming response type for the Upload method.
         type UploadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Takes a `BlobOffer`, and answers with a `BlobReply`. Unless that is complete, the client sends the remaining chunks as
         /// a body. An `Uploaded` follows once the copies are made. Callers: managers.
@@ -15735,7 +17125,8 @@ pub mod blob_data_server {
         /// Server streaming response type for the Download method.
         type DownloadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Takes a `BlobPart`, and answers with a body. Callers: managers.
         async fn download(
@@ -15775,7 +17166,10 @@ pub mod blob_data_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -15830,17 +17224,22 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/Upload" => {
                     #[allow(non_camel_case_types)]
                     struct UploadSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame> for UploadSvc<T> {
+                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame>
+                    for UploadSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::UploadStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BlobData>::upload(&inner, request).await };
+                            let fut = async move {
+                                <T as BlobData>::upload(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15869,18 +17268,22 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/Download" => {
                     #[allow(non_camel_case_types)]
                     struct DownloadSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame> for DownloadSvc<T> {
+                    impl<T: BlobData> tonic::server::StreamingService<super::BulkFrame>
+                    for DownloadSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::DownloadStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as BlobData>::download(&inner, request).await };
+                            let fut = async move {
+                                <T as BlobData>::download(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15909,15 +17312,23 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/Fetch" => {
                     #[allow(non_camel_case_types)]
                     struct FetchSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::UnaryService<super::FetchBlobRequest> for FetchSvc<T> {
+                    impl<
+                        T: BlobData,
+                    > tonic::server::UnaryService<super::FetchBlobRequest>
+                    for FetchSvc<T> {
                         type Response = super::BlobFetched;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FetchBlobRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BlobData>::fetch(&inner, request).await };
+                            let fut = async move {
+                                <T as BlobData>::fetch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15946,16 +17357,21 @@ pub mod blob_data_server {
                 "/swarmlet.v1.BlobData/HandOver" => {
                     #[allow(non_camel_case_types)]
                     struct HandOverSvc<T: BlobData>(pub Arc<T>);
-                    impl<T: BlobData> tonic::server::UnaryService<super::HandOverRequest> for HandOverSvc<T> {
+                    impl<T: BlobData> tonic::server::UnaryService<super::HandOverRequest>
+                    for HandOverSvc<T> {
                         type Response = super::HandedOver;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::HandOverRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as BlobData>::hand_over(&inner, request).await };
+                            let fut = async move {
+                                <T as BlobData>::hand_over(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15981,19 +17397,25 @@ pub mod blob_data_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -16042,10 +17464,10 @@ pub mod notices_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// What hosts know about their own future. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug, Clone)]
     pub struct NoticesClient<T> {
@@ -16085,13 +17507,14 @@ pub mod notices_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NoticesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -16130,12 +17553,22 @@ pub mod notices_client {
         pub async fn announce(
             &mut self,
             request: impl tonic::IntoRequest<super::AnnounceRequest>,
-        ) -> std::result::Result<tonic::Response<super::AnnounceResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Notices/Announce");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notices/Announce",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Notices", "Announce"));
@@ -16150,7 +17583,7 @@ pub mod notices_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NoticesServer.
@@ -16160,7 +17593,10 @@ pub mod notices_server {
         async fn announce(
             &self,
             request: tonic::Request<super::AnnounceRequest>,
-        ) -> std::result::Result<tonic::Response<super::AnnounceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        >;
     }
     /// What hosts know about their own future. Followers forward calls to the leader. Callers: every node.
     #[derive(Debug)]
@@ -16184,7 +17620,10 @@ pub mod notices_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -16239,16 +17678,21 @@ pub mod notices_server {
                 "/swarmlet.v1.Notices/Announce" => {
                     #[allow(non_camel_case_types)]
                     struct AnnounceSvc<T: Notices>(pub Arc<T>);
-                    impl<T: Notices> tonic::server::UnaryService<super::AnnounceRequest> for AnnounceSvc<T> {
+                    impl<T: Notices> tonic::server::UnaryService<super::AnnounceRequest>
+                    for AnnounceSvc<T> {
                         type Response = super::AnnounceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AnnounceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Notices>::announce(&inner, request).await };
+                            let fut = async move {
+                                <T as Notices>::announce(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16274,19 +17718,25 @@ pub mod notices_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -16404,10 +17854,10 @@ pub mod raft_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Raft between managers. Callers: managers. Only the raft module encodes and decodes the bodies, because only it
     /// knows the consensus library.
     #[derive(Debug, Clone)]
@@ -16440,18 +17890,22 @@ pub mod raft_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> RaftClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RaftClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RaftClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -16490,14 +17944,18 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Append");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Append"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Append"));
             self.inner.unary(req, path, codec).await
         }
         /// Asks whether a manager would vote for the caller, without changing anything. A manager does this before it
@@ -16506,14 +17964,18 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/PreVote");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Raft", "PreVote"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "PreVote"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the hash of the state after an entry, or a part of that state.
@@ -16521,14 +17983,18 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Compare");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Compare"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Compare"));
             self.inner.unary(req, path, codec).await
         }
         /// The leader asks another manager to start an election and become leader.
@@ -16536,42 +18002,58 @@ pub mod raft_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/TakeOver");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Raft/TakeOver",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Raft", "TakeOver"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "TakeOver"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn vote(
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Vote");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Vote"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Vote"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoRequest<super::RaftMessage>,
         ) -> std::result::Result<tonic::Response<super::RaftMessage>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Raft/Snapshot");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Raft/Snapshot",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Raft", "Snapshot"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Raft", "Snapshot"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -16583,7 +18065,7 @@ pub mod raft_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
@@ -16641,7 +18123,10 @@ pub mod raft_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -16696,15 +18181,21 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Append" => {
                     #[allow(non_camel_case_types)]
                     struct AppendSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for AppendSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
+                    for AppendSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Raft>::append(&inner, request).await };
+                            let fut = async move {
+                                <T as Raft>::append(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16733,15 +18224,21 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/PreVote" => {
                     #[allow(non_camel_case_types)]
                     struct PreVoteSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for PreVoteSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
+                    for PreVoteSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Raft>::pre_vote(&inner, request).await };
+                            let fut = async move {
+                                <T as Raft>::pre_vote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16770,15 +18267,21 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Compare" => {
                     #[allow(non_camel_case_types)]
                     struct CompareSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for CompareSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
+                    for CompareSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Raft>::compare(&inner, request).await };
+                            let fut = async move {
+                                <T as Raft>::compare(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16807,15 +18310,21 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/TakeOver" => {
                     #[allow(non_camel_case_types)]
                     struct TakeOverSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for TakeOverSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
+                    for TakeOverSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Raft>::take_over(&inner, request).await };
+                            let fut = async move {
+                                <T as Raft>::take_over(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16844,15 +18353,21 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Vote" => {
                     #[allow(non_camel_case_types)]
                     struct VoteSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for VoteSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
+                    for VoteSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Raft>::vote(&inner, request).await };
+                            let fut = async move {
+                                <T as Raft>::vote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16881,15 +18396,21 @@ pub mod raft_server {
                 "/swarmlet.v1.Raft/Snapshot" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage> for SnapshotSvc<T> {
+                    impl<T: Raft> tonic::server::UnaryService<super::RaftMessage>
+                    for SnapshotSvc<T> {
                         type Response = super::RaftMessage;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RaftMessage>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Raft>::snapshot(&inner, request).await };
+                            let fut = async move {
+                                <T as Raft>::snapshot(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -16915,19 +18436,25 @@ pub mod raft_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -16956,10 +18483,10 @@ pub mod peer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Other communication between managers. Callers: managers.
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
@@ -16991,18 +18518,22 @@ pub mod peer_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PeerClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PeerClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PeerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -17042,14 +18573,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/Report");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Peer", "Report"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Peer", "Report"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the version of the state for a linearizable read. A follower needs it before it starts a session: an
@@ -17057,13 +18592,22 @@ pub mod peer_client {
         pub async fn read_version(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadVersionRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadVersionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadVersionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/ReadVersion");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Peer/ReadVersion",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Peer", "ReadVersion"));
@@ -17073,28 +18617,46 @@ pub mod peer_client {
         pub async fn add_voter(
             &mut self,
             request: impl tonic::IntoRequest<super::AddVoterRequest>,
-        ) -> std::result::Result<tonic::Response<super::AddVoterResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AddVoterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/AddVoter");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Peer/AddVoter",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarmlet.v1.Peer", "AddVoter"));
+            req.extensions_mut().insert(GrpcMethod::new("swarmlet.v1.Peer", "AddVoter"));
             self.inner.unary(req, path, codec).await
         }
         /// Removes the calling manager from the voters before it leaves.
         pub async fn remove_voter(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveVoterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveVoterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveVoterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.Peer/RemoveVoter");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Peer/RemoveVoter",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.Peer", "RemoveVoter"));
@@ -17109,7 +18671,7 @@ pub mod peer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
@@ -17125,17 +18687,26 @@ pub mod peer_server {
         async fn read_version(
             &self,
             request: tonic::Request<super::ReadVersionRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadVersionResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadVersionResponse>,
+            tonic::Status,
+        >;
         /// Makes a manager that has joined and accepts calls a voter. Returns once it is one.
         async fn add_voter(
             &self,
             request: tonic::Request<super::AddVoterRequest>,
-        ) -> std::result::Result<tonic::Response<super::AddVoterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AddVoterResponse>,
+            tonic::Status,
+        >;
         /// Removes the calling manager from the voters before it leaves.
         async fn remove_voter(
             &self,
             request: tonic::Request<super::RemoveVoterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveVoterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveVoterResponse>,
+            tonic::Status,
+        >;
     }
     /// Other communication between managers. Callers: managers.
     #[derive(Debug)]
@@ -17159,7 +18730,10 @@ pub mod peer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -17214,15 +18788,21 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/Report" => {
                     #[allow(non_camel_case_types)]
                     struct ReportSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ReportRequest> for ReportSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ReportRequest>
+                    for ReportSvc<T> {
                         type Response = super::ReportResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReportRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::report(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::report(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17251,16 +18831,21 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/ReadVersion" => {
                     #[allow(non_camel_case_types)]
                     struct ReadVersionSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ReadVersionRequest> for ReadVersionSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ReadVersionRequest>
+                    for ReadVersionSvc<T> {
                         type Response = super::ReadVersionResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadVersionRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Peer>::read_version(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::read_version(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17289,15 +18874,21 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/AddVoter" => {
                     #[allow(non_camel_case_types)]
                     struct AddVoterSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::AddVoterRequest> for AddVoterSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::AddVoterRequest>
+                    for AddVoterSvc<T> {
                         type Response = super::AddVoterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AddVoterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::add_voter(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::add_voter(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17326,16 +18917,21 @@ pub mod peer_server {
                 "/swarmlet.v1.Peer/RemoveVoter" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveVoterSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::RemoveVoterRequest> for RemoveVoterSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::RemoveVoterRequest>
+                    for RemoveVoterSvc<T> {
                         type Response = super::RemoveVoterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveVoterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Peer>::remove_voter(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::remove_voter(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17361,19 +18957,25 @@ pub mod peer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -17485,10 +19087,10 @@ pub mod volume_data_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Backups, restores and moves of volumes. Every manager handles these calls itself. The client's first message is the
     /// request. The manager sends `VolumeProgress` messages, of which the last has `done` or `question`, or it fails.
     #[derive(Debug, Clone)]
@@ -17529,13 +19131,14 @@ pub mod volume_data_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             VolumeDataClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -17578,11 +19181,18 @@ pub mod volume_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/BackUp");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/BackUp",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "BackUp"));
@@ -17596,11 +19206,18 @@ pub mod volume_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/Restore");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/Restore",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Restore"));
@@ -17614,11 +19231,18 @@ pub mod volume_data_client {
             tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/Relocate");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/Relocate",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Relocate"));
@@ -17628,18 +19252,25 @@ pub mod volume_data_client {
         pub async fn propose_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::Command>,
-        ) -> std::result::Result<tonic::Response<super::OperationProposed>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OperationProposed>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/swarmlet.v1.VolumeData/ProposeOperation");
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/ProposeOperation",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "swarmlet.v1.VolumeData",
-                "ProposeOperation",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "ProposeOperation"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -17651,7 +19282,7 @@ pub mod volume_data_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with VolumeDataServer.
@@ -17660,7 +19291,8 @@ pub mod volume_data_server {
         /// Server streaming response type for the BackUp method.
         type BackUpStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Takes a `BackUpVolumeRequest`. Without a location, the manager sends the backup as a body.
         async fn back_up(
@@ -17670,7 +19302,8 @@ pub mod volume_data_server {
         /// Server streaming response type for the Restore method.
         type RestoreStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Takes a `RestoreVolumeRequest`. Without a location, the client then sends the backup as a body.
         async fn restore(
@@ -17680,7 +19313,8 @@ pub mod volume_data_server {
         /// Server streaming response type for the Relocate method.
         type RelocateStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Takes a `MoveVolumeRequest`. The move continues if the client disconnects.
         async fn relocate(
@@ -17691,7 +19325,10 @@ pub mod volume_data_server {
         async fn propose_operation(
             &self,
             request: tonic::Request<super::Command>,
-        ) -> std::result::Result<tonic::Response<super::OperationProposed>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::OperationProposed>,
+            tonic::Status,
+        >;
     }
     /// Backups, restores and moves of volumes. Every manager handles these calls itself. The client's first message is the
     /// request. The manager sends `VolumeProgress` messages, of which the last has `done` or `question`, or it fails.
@@ -17716,7 +19353,10 @@ pub mod volume_data_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -17771,18 +19411,22 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/BackUp" => {
                     #[allow(non_camel_case_types)]
                     struct BackUpSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame> for BackUpSvc<T> {
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for BackUpSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::BackUpStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as VolumeData>::back_up(&inner, request).await };
+                            let fut = async move {
+                                <T as VolumeData>::back_up(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17811,18 +19455,22 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/Restore" => {
                     #[allow(non_camel_case_types)]
                     struct RestoreSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame> for RestoreSvc<T> {
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for RestoreSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::RestoreStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as VolumeData>::restore(&inner, request).await };
+                            let fut = async move {
+                                <T as VolumeData>::restore(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17851,18 +19499,22 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/Relocate" => {
                     #[allow(non_camel_case_types)]
                     struct RelocateSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame> for RelocateSvc<T> {
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for RelocateSvc<T> {
                         type Response = super::BulkFrame;
                         type ResponseStream = T::RelocateStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as VolumeData>::relocate(&inner, request).await };
+                            let fut = async move {
+                                <T as VolumeData>::relocate(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -17891,9 +19543,13 @@ pub mod volume_data_server {
                 "/swarmlet.v1.VolumeData/ProposeOperation" => {
                     #[allow(non_camel_case_types)]
                     struct ProposeOperationSvc<T: VolumeData>(pub Arc<T>);
-                    impl<T: VolumeData> tonic::server::UnaryService<super::Command> for ProposeOperationSvc<T> {
+                    impl<T: VolumeData> tonic::server::UnaryService<super::Command>
+                    for ProposeOperationSvc<T> {
                         type Response = super::OperationProposed;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::Command>,
@@ -17927,19 +19583,25 @@ pub mod volume_data_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
