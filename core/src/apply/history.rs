@@ -55,22 +55,8 @@ pub(super) fn surplus(state: &State, stack: &str) -> Vec<DeploymentId> {
     old.map(|one| one.id.clone()).collect()
 }
 
-/// Whether a deployment leads to the same stack as the one before. It may have restarted failed tasks, undone a
-/// `service scale`, or brought the fresh registry credentials of a pipeline.
+/// Whether a deployment leads to the same stack as the one before. It may have undone a change by hand.
 fn repeats(before: &Deployment, one: &Deployment) -> bool {
     let is_update = |it: &Applied| it.kind == "service" && it.action == AppliedAction::Updated;
-    one.applied.iter().all(is_update)
-        && one.services.iter().all(|new| {
-            before.spec_of(&new.name).is_some_and(|old| {
-                let mut old = old.clone();
-                old.task.force_update = new.task.force_update;
-                for (old, new) in old.task.containers.iter_mut().zip(&new.task.containers) {
-                    old.registry_auth.clone_from(&new.registry_auth);
-                }
-                if new.autoscale.is_some() {
-                    old.mode = new.mode;
-                }
-                old == *new
-            })
-        })
+    one.applied.iter().all(is_update) && one.has_specs_of(before)
 }

@@ -63,6 +63,24 @@ impl Deployment {
         all.find(|spec| spec.name == name)
     }
 
+    /// Whether its services have the same specifications in another deployment. Forced restarts, autoscaling and the
+    /// fresh registry credentials of a pipeline do not count.
+    pub(crate) fn has_specs_of(&self, other: &Self) -> bool {
+        self.services.iter().all(|new| {
+            other.spec_of(&new.name).is_some_and(|old| {
+                let mut old = old.clone();
+                old.task.force_update = new.task.force_update;
+                for (old, new) in old.task.containers.iter_mut().zip(&new.task.containers) {
+                    old.registry_auth.clone_from(&new.registry_auth);
+                }
+                if new.autoscale.is_some() {
+                    old.mode = new.mode;
+                }
+                old == *new
+            })
+        })
+    }
+
     /// Whether it created, updated or removed a service.
     #[must_use]
     pub fn has_changed(&self, service: &str) -> bool {

@@ -93,8 +93,15 @@ pub fn target<'a>(
     if latest.services.iter().any(is_changed) {
         return Ok(latest);
     }
+    // After `service scale`, these differ from what runs, but they have the same code.
+    let is_repeated = |one: &Deployment| {
+        latest.has_specs_of(one)
+            && one.has_specs_of(latest)
+            && one.files == latest.files
+            && one.others.len() == latest.others.len()
+    };
     let mut earlier = history.into_iter();
-    let found = earlier.rfind(|one| differs(state, one));
+    let found = earlier.rfind(|one| !is_repeated(one) && differs(state, one));
     found.ok_or(NoRollback::NothingElse(name))
 }
 

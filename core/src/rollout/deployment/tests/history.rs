@@ -161,6 +161,7 @@ fn repeated_deployments_push_no_change_out() {
         shop.history()[..4],
         ["1 failed", "2 succeeded", "3 succeeded", "33 succeeded"]
     );
+    shop.by_hand("web", spec("web", 3).mode);
     shop.roll_back(None).unwrap();
     assert_eq!(shop.images(), ["web v1"]);
 }
