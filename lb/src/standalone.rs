@@ -56,6 +56,9 @@ pub enum FileError {
         /// Description of the error.
         reason: String,
     },
+    /// The file has no listeners, probably by accident, and would replace one that has some.
+    #[error("{} has no listeners, which would close every port: add [[listeners]], or write listeners = []", .0.display())]
+    NoListeners(PathBuf),
     /// The file changes a setting that only applies at the start.
     #[error(
         "{}: control, ingress, threads, drain_timeout_ms and timeouts cannot change while the \
@@ -183,11 +186,19 @@ pub async fn run(path: impl Into<PathBuf>, start: Start) -> Result<(), Error> {
     let mut place = Place::take(file.metrics, start).await.map_err(refused)?;
     let predecessor = match (start, &file.fixed.control) {
         (Start::Alone, _) => None,
-        (Start::TakeOver, Some(control)) => Predecessor::find(control).await?,
+        (Start::TakeOver, Some(control)) => {
+            if file.lacks_listeners && Predecessor::has_listeners(control).await {
+                return Err(FileError::NoListeners(path).into());
+            }
+            Predecessor::find(control).await?
+        }
         (Start::TakeOver, None) => return Err(Error::NoControl(path)),
     };
     if predecessor.is_none() {
         place = place.or_never().await.map_err(refused)?;
+    }
+    if file.lacks_listeners {
+        tracing::warn!(path = %path.display(), "the file has no listeners: add [[listeners]], and send SIGHUP");
     }
     let patience = config.drain_timeout;
     let listen = |kind| signal(kind).map_err(run::Error::Signals);
@@ -213,7 +224,7 @@ pub async fn run(path: impl Into<PathBuf>, start: Start) -> Result<(), Error> {
     }
     let control = file.fixed.control.clone();
     let page = Page::new(balancer.clone(), control, running.end.clone(), place);
-    let reloading = Reloading::new(path, file.fixed, balancer, page);
+    let reloading = Reloading::new(path, file, balancer, page);
     tokio::select! {
         () = running.until_ended(socket, &mut terminate) => {}
         () = reloading.forever(&mut hangup) => {}

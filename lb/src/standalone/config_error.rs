@@ -107,7 +107,8 @@ pub(super) fn of(text: &str, error: &Error) -> (usize, String) {
 
 fn reason(text: &str, span: &Range<usize>, message: &str) -> String {
     let Ok(file) = DeTable::parse(text) else {
-        return of_syntax(line_at(text, span.start), message);
+        let line = line_at(text, span.start);
+        return of_character(line).unwrap_or_else(|| of_syntax(line.trim(), message));
     };
     if let Some(key) = quoted_after("missing field", message) {
         return match allowed(key) {
@@ -125,6 +126,40 @@ fn reason(text: &str, span: &Range<usize>, message: &str) -> String {
         }
         None => message.to_owned(),
     }
+}
+
+/// Names a character that makes a line invalid although it looks right. Texts and comments may contain any.
+fn of_character(line: &str) -> Option<String> {
+    if line.contains('\r') {
+        return Some(
+            "a line ends with CR alone: save the file with LF or CRLF line ends".to_owned(),
+        );
+    }
+    let mut quote = None;
+    for (index, c) in line.trim_start_matches('\u{feff}').chars().enumerate() {
+        let (name, advice) = match c {
+            '\0' => ("a null byte", "save the file as UTF-8"),
+            _ if quote.is_some() => {
+                quote = quote.filter(|quote| *quote != c);
+                continue;
+            }
+            '"' | '\'' => {
+                quote = Some(c);
+                continue;
+            }
+            '#' => break,
+            '\u{a0}' | '\u{202f}' => ("a no-break space", "write a plain space"),
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "write \""),
+            _ if c.is_ascii() || c.is_alphanumeric() => continue,
+            _ => ("a special character", "remove it"),
+        };
+        return Some(format!(
+            "column {} has {name} (U+{:04X}): {advice}",
+            index + 1,
+            u32::from(c)
+        ));
+    }
+    None
 }
 
 /// Describes a syntax error. A line in the form of a setting is reported as a setting, because
@@ -186,7 +221,7 @@ fn innermost(value: &Spanned<DeValue<'_>>, at: usize) -> Option<Range<usize>> {
 fn line_at(text: &str, at: usize) -> &str {
     let before = text.get(..at).unwrap_or_default();
     let start = before.rfind('\n').map_or(0, |newline| newline + 1);
-    text[start..].lines().next().unwrap_or_default().trim()
+    text[start..].lines().next().unwrap_or_default()
 }
 
 /// The first line of a text, truncated if it is too long.

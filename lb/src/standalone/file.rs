@@ -2,6 +2,7 @@
 
 use std::{
     fmt::Display,
+    io::{self, Read},
     net::{IpAddr, SocketAddr},
     num::{NonZeroU16, NonZeroU32, NonZeroU64, NonZeroUsize},
     path::{Path, PathBuf},
@@ -26,6 +27,9 @@ use crate::{
     },
 };
 
+/// Room for about a million endpoints. A larger file is a wrong path, such as that of a disk image.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+
 /// A valid file.
 #[derive(Debug)]
 pub(super) struct File {
@@ -33,6 +37,8 @@ pub(super) struct File {
     pub(super) settings: Settings,
     /// Address of the Prometheus page.
     pub(super) metrics: Option<SocketAddr>,
+    /// Whether the key is missing, as in a file that was cut off. `listeners = []` is deliberate.
+    pub(super) lacks_listeners: bool,
     table: Table,
 }
 
@@ -64,8 +70,7 @@ struct RawFile {
     metrics: Option<Spanned<SocketAddr>>,
     #[serde(default)]
     timeouts: RawTimeouts,
-    #[serde(default)]
-    listeners: Vec<Spanned<RawListener>>,
+    listeners: Option<Vec<Spanned<RawListener>>>,
 }
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
@@ -149,7 +154,7 @@ impl RawTls {
     fn certificate(&self) -> Result<Certificate, (usize, String)> {
         let (path, at) = (self.certificate.get_ref(), self.certificate.span().start);
         let flaw = |reason: &dyn Display| (at, format!("certificate = {path:?}: {reason}"));
-        let pem = std::fs::read_to_string(path).map_err(|error| flaw(&error))?;
+        let pem = read_text(path).map_err(|error| flaw(&error))?;
         check_certificate(&pem).map_err(|error| flaw(&error))?;
         let names = self.names();
         Ok(Certificate { names, pem })
@@ -162,7 +167,7 @@ fn one() -> u32 {
 
 impl File {
     pub(super) fn read(path: &Path) -> Result<Self, FileError> {
-        let text = std::fs::read_to_string(path).map_err(|source| FileError::Read {
+        let text = read_text(path).map_err(|source| FileError::Read {
             path: path.to_owned(),
             source,
         })?;
@@ -177,8 +182,9 @@ impl File {
     fn parse(text: &str) -> Result<Self, (usize, String)> {
         let mut raw: RawFile =
             toml::from_str(text).map_err(|error| config_error::of(text, &error))?;
-        let listeners: Vec<Listener> = raw.listeners.iter().map(listener).collect();
-        let secured = raw.listeners.iter().flat_map(|one| &one.get_ref().tls);
+        let written = raw.listeners.as_deref().unwrap_or_default();
+        let listeners: Vec<Listener> = written.iter().map(listener).collect();
+        let secured = written.iter().flat_map(|one| &one.get_ref().tls);
         let table = Table {
             version: 0,
             listeners: listeners.clone(),
@@ -187,8 +193,8 @@ impl File {
         };
         table
             .validate()
-            .map_err(|error| (place_of(&error, &raw.listeners), in_a_file(&error)))?;
-        for listener in &raw.listeners {
+            .map_err(|error| (place_of(&error, written), in_a_file(&error)))?;
+        for listener in written {
             not_shared(
                 listener.get_ref().listen(),
                 raw.ingress.as_deref(),
@@ -228,6 +234,7 @@ impl File {
                 silence,
                 access_log: raw.access_log,
             },
+            lacks_listeners: raw.listeners.is_none(),
             table,
         })
     }
@@ -262,6 +269,19 @@ impl File {
             ..self.table.clone()
         }
     }
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    let mut file = std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1);
+    if file.read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
+        return Err(io::Error::other(format!(
+            "it is larger than {} MiB: check the path",
+            MAX_FILE_BYTES >> 20
+        )));
+    }
+    String::from_utf8(bytes)
+        .map_err(|_| io::Error::other("it has another encoding: save it as UTF-8"))
 }
 
 fn listener(raw: &Spanned<RawListener>) -> Listener {

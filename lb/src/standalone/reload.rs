@@ -16,6 +16,8 @@ use crate::balancer::Handle;
 pub(super) struct Reloading {
     path: PathBuf,
     fixed: Fixed,
+    /// Whether the file in force has no listeners either.
+    lacks_listeners: bool,
     balancer: Handle,
     page: Page,
     /// Version of the last applied table.
@@ -24,10 +26,11 @@ pub(super) struct Reloading {
 
 impl Reloading {
     /// Call this after the first table, which has version 1.
-    pub(super) fn new(path: PathBuf, fixed: Fixed, balancer: Handle, page: Page) -> Self {
+    pub(super) fn new(path: PathBuf, file: File, balancer: Handle, page: Page) -> Self {
         Self {
             path,
-            fixed,
+            fixed: file.fixed,
+            lacks_listeners: file.lacks_listeners,
             balancer,
             page,
             version: 1,
@@ -60,6 +63,9 @@ impl Reloading {
     /// Applies the complete file or nothing.
     async fn once(&mut self) -> Result<(), FileError> {
         let file = File::read(&self.path)?;
+        if file.lacks_listeners && !self.lacks_listeners {
+            return Err(FileError::NoListeners(self.path.clone()));
+        }
         if file.fixed != self.fixed {
             return Err(FileError::Restart {
                 path: self.path.clone(),
@@ -80,6 +86,7 @@ impl Reloading {
             back.map_err(|taken| FileError::page(&self.path, taken))?;
             return Err(error);
         }
+        self.lacks_listeners = file.lacks_listeners;
         // This fails only if the balancer is shutting down, and then it needs
         // no settings.
         let _ = self.balancer.configure(file.settings).await;

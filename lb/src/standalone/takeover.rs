@@ -38,6 +38,17 @@ impl Predecessor {
             .map_err(Error::TakeOver)
     }
 
+    /// Whether a balancer runs and has listeners. Unlike [`Self::find`], this changes nothing.
+    pub(super) async fn has_listeners(control: &Path) -> bool {
+        let Ok(mut client) = Client::connect(control).await else {
+            return false;
+        };
+        client
+            .status()
+            .await
+            .is_ok_and(|status| !status.listeners.is_empty())
+    }
+
     async fn prepare(mut client: Client, control: &Path) -> Result<Self, ClientError> {
         let pid = client.status().await?.pid;
         let mut sockets = Keeper::new();

@@ -107,12 +107,15 @@ async fn a_new_file_comes_into_force_and_a_bad_one_does_not() {
         with("no toml"),
         with("[timeouts]\nconnect_ms = 5\n"),
         nowhere,
+        text.split("[[").next().unwrap().to_owned(),
     ] {
         std::fs::write(&path, flawed).unwrap();
         hang_up();
         tokio::time::sleep(Duration::from_millis(50)).await;
         assert_eq!(fetch(port).await.unwrap(), "a");
     }
+    let successor = soon("the refusal", standalone::run(&path, Start::TakeOver)).await;
+    assert!(successor.unwrap_err().to_string().contains("no listeners"));
     let after = client.status().await.unwrap();
     assert_eq!(
         (after.table_version, after.settings),

@@ -319,3 +319,31 @@ fn a_certificate_is_read_and_checked() {
     assert_eq!(table.listeners[1].names(), ["a.test"]);
     assert_eq!(table.certificates[0].names, ["a.test"]);
 }
+
+#[test]
+fn characters_that_look_right_are_named() {
+    check(
+        ("threads ", "threads\u{a0}"),
+        3,
+        "column 8 has a no-break space",
+    );
+    check(("threads", "\u{200b}threads"), 3, "(U+200B): remove it");
+    check(("\"web\"", "“web”"), 14, "typographic quote");
+    check(("threads = 2\n", "threads = 2\r"), 3, "CR alone");
+    check(("\"web\"", "\"a\u{a0}\" b # \u{a0}"), 14, "expected a text");
+}
+
+#[test]
+fn an_endless_file_is_refused() {
+    let error = read_text(Path::new("/dev/zero")).unwrap_err();
+    assert!(error.to_string().contains("larger than 64 MiB"), "{error}");
+}
+
+#[test]
+fn an_empty_list_of_listeners_is_deliberate() {
+    let lacks = |text| File::parse(text).unwrap().lacks_listeners;
+    assert_eq!(
+        ["", "threads = 1", "listeners = []"].map(lacks),
+        [true, true, false]
+    );
+}
