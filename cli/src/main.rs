@@ -30,6 +30,7 @@ mod progress;
 mod released;
 mod remote;
 mod runtime;
+mod small_file;
 mod spec;
 mod terminal;
 mod top;

@@ -97,7 +97,7 @@ fn environment(args: &CreateArgs) -> Result<Vec<String>> {
 }
 
 fn read_env_file(path: &Path) -> Result<Vec<String>> {
-    let content = std::fs::read_to_string(path)
+    let content = crate::small_file::text(path)
         .with_context(|| format!("cannot read the environment file {}", path.display()))?;
     env_file(&content, |name| std::env::var(name).ok())
         .map_err(anyhow::Error::msg)

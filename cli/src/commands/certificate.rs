@@ -94,7 +94,7 @@ async fn authority(args: AuthorityArgs, client: &Client) -> Result<()> {
             _ => given,
         };
         let roots = args.roots.map(|path| {
-            let text = std::fs::read_to_string(&path);
+            let text = crate::small_file::text(&path);
             // An empty file must be refused like any other without a certificate, and not mean "no file".
             text.map(|text| text + "\n")
                 .with_context(|| format!("cannot read {}", path.display()))

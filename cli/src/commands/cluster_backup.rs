@@ -93,7 +93,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<()> {
 pub(crate) fn request(args: &ClusterRestoreArgs) -> Result<v1::RestoreClusterRequest> {
     let key = match &args.key_file {
         Some(path) => {
-            let key = fs::read_to_string(path);
+            let key = crate::small_file::text(path);
             key.with_context(|| format!("cannot read the key from {}", path.display()))?
         }
         None => std::env::var(KEY_VARIABLE).unwrap_or_default(),

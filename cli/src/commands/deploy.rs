@@ -21,14 +21,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
+use prost::Message;
 use ring::rand::SystemRandom;
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::deployment;
 use swarmlet_core::edit::Direction;
 use swarmlet_core::model::{
-    DeploymentId, NetworkSpec, Provenance, Service, ServiceId, ServiceSpec, StackBuild,
+    DeploymentId, MAX_SPEC_BYTES, NetworkSpec, Provenance, Service, ServiceId, ServiceSpec,
+    StackBuild,
 };
+use swarmlet_core::{data_warnings, deployment};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -82,7 +84,14 @@ pub(super) async fn deploy(
     if args.plan.dry_run {
         require_external(&stack, Purpose::Plan, client).await?;
         let all = changes.all(changes.files.planned()).collect();
-        return plan::show_stack(Some(stack.name.clone()), all, &args.plan, client).await;
+        return plan::show_stack(
+            Some(stack.name.clone()),
+            all,
+            &changes.told(),
+            &args.plan,
+            client,
+        )
+        .await;
     }
     require_external(&stack, Purpose::Deployment, client).await?;
     super::large_paths::send(&stack, client).await?;
@@ -110,7 +119,7 @@ async fn send(
 ) -> Result<(), ClientError> {
     let parts = plan::in_parts(changes.all(changes.files.requests()));
     let last = parts.len() - 1;
-    let (mut position, mut warnings) = (0, BTreeSet::new());
+    let (mut position, mut warnings) = (0, changes.told());
     for (number, changes) in parts.into_iter().enumerate() {
         let request = v1::DeployRequest {
             id: id.to_string(),
@@ -176,6 +185,7 @@ impl<'a> Changes<'a> {
             Put::new(spec, query, old)
         });
         let services: Vec<Put> = services.collect();
+        services.iter().try_for_each(Put::check_size)?;
         notes::print(stack, &existing, &args.plan);
         let running = existing.values().map(|service| &service.spec);
         let at_risk = hidden::warnings(stack, running, |name| files.brings_config(name));
@@ -196,6 +206,12 @@ impl<'a> Changes<'a> {
             pruned,
             services,
         })
+    }
+
+    /// The leader's warnings that the translation has printed already, with their places in the files.
+    fn told(&self) -> BTreeSet<String> {
+        let specs = self.services.iter().map(|put| &put.spec);
+        specs.filter_map(data_warnings::two_writers).collect()
     }
 
     /// What the services depend on. A renamed service gets the ports and volumes of the one that is pruned.
@@ -222,6 +238,17 @@ impl Put {
         }
         let id = old.map(|old| old.id.clone());
         Self { spec, images, id }
+    }
+
+    /// A manager refuses a larger request unread, so it cannot name the service.
+    fn check_size(&self) -> Result<()> {
+        let bytes = self.creation().encoded_len();
+        ensure!(
+            bytes <= MAX_SPEC_BYTES,
+            "service {} has {bytes} bytes, but the limit is {MAX_SPEC_BYTES}: move large values into mounted files",
+            self.spec.name
+        );
+        Ok(())
     }
 
     fn request(&self) -> Change {

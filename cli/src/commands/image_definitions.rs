@@ -23,7 +23,9 @@ pub(crate) fn updates(args: &ServiceUpdateArgs) -> Result<Vec<(String, Option<St
                 .map(|service| (service, args.image.clone())),
         ));
     };
-    let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = fs::File::open(path)
+        .and_then(crate::small_file::bytes)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     let invalid = format!(
         r#"invalid file {}: expected [{{"name": "SERVICE", "imageUri": "IMAGE"}}]"#,
         path.display()

@@ -55,7 +55,12 @@ use crate::output::print;
 /// Prints the warnings of an answer. Each one ends with an empty line, as in Docker.
 fn warn(warnings: &[String]) {
     for warning in warnings {
-        crate::message::lines(warning);
+        // The text about a registry stays exactly as Docker prints it.
+        let is_complete = warning.starts_with("warning: ")
+            || warning.starts_with("note: ")
+            || warning.contains("could not be accessed on a registry");
+        let label = if is_complete { "" } else { "warning: " };
+        crate::message::lines(&format!("{label}{warning}"));
     }
 }
 

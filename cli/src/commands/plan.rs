@@ -1,8 +1,9 @@
 //! Asks the leader for the effects of changes: `--dry-run` prints them, and `stack deploy` checks that none is refused.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use prost::Message;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::{REQUEST_LIMIT_BYTES, v1};
@@ -27,16 +28,17 @@ pub(super) async fn show(
     flags: &DryRunFlags,
     client: &Client,
 ) -> Result<ExitCode> {
-    show_stack(None, changes, flags, client).await
+    show_stack(None, changes, &BTreeSet::new(), flags, client).await
 }
 
-/// As [`show`]. With a stack, the changes are one deployment.
+/// As [`show`]. With a stack, the changes are one deployment. `told` are the warnings that the user has seen.
 ///
 /// # Errors
 /// As [`show`].
 pub(super) async fn show_stack(
     stack: Option<String>,
     changes: Vec<Change>,
+    told: &BTreeSet<String>,
     flags: &DryRunFlags,
     client: &Client,
 ) -> Result<ExitCode> {
@@ -45,7 +47,15 @@ pub(super) async fn show_stack(
         changes: changes.into_iter().map(planned).collect(),
         only_check: false,
     };
-    report(call(client.control().plan(request)).await?, flags)
+    ensure!(
+        request.changes.len() == 1 || request.encoded_len() <= REQUEST_LIMIT_BYTES,
+        "the changes have {} KiB, but --dry-run takes at most {} KiB: split them, or apply them without a plan",
+        request.encoded_len().div_ceil(1024),
+        REQUEST_LIMIT_BYTES >> 10
+    );
+    let mut plan = call(client.control().plan(request)).await?;
+    plan.warnings.retain(|text| !told.contains(text));
+    report(plan, flags)
 }
 
 /// Prints a plan. The exit code tells whether it has steps.

@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack, is_of};
+use swarmlet_core::model::RuntimeKind;
 use swarmlet_core::model::Service;
 
 use super::{deploy, exec, logs, service};
@@ -102,14 +103,16 @@ pub(crate) async fn run_once(mut args: RunArgs, client: &Client) -> Result<ExitC
     }
 }
 
-/// What decides the names of a stack's volumes.
+/// What the translation of a stack must know about the cluster.
 async fn deployed(client: &Client) -> Result<Deployed> {
     let volumes = match client.volumes(None).await {
         Err(ClientError::Unsupported(_)) => Vec::new(),
         volumes => volumes?,
     };
     let services = client.services().await?;
+    let mut nodes = client.nodes_by_id().await?.into_values();
     Ok(Deployed {
+        runs_only_images: nodes.all(|node| node.description.runtime == RuntimeKind::Docker),
         services: services.into_iter().map(|service| service.spec).collect(),
         volumes: volumes.into_iter().map(|volume| volume.name).collect(),
     })

@@ -107,7 +107,7 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
 
 async fn restore(args: &VolumeRestoreArgs, replace: bool, client: &Client) -> Result<Ended> {
     let key = args.key_file.as_ref().map(|path| {
-        let key = std::fs::read_to_string(path);
+        let key = crate::small_file::text(path);
         key.with_context(|| format!("cannot read the key from {}", path.display()))
     });
     let request = v1::RestoreVolumeRequest {

@@ -148,7 +148,7 @@ where
 pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
     let token = match (args.token, args.token_file) {
         (Some(token), _) => token,
-        (None, Some(path)) => std::fs::read_to_string(&path)
+        (None, Some(path)) => crate::small_file::text(&path)
             .with_context(|| format!("cannot read the token from {}", path.display()))?,
         (None, None) => String::new(),
     };

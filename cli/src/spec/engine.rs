@@ -101,7 +101,7 @@ fn security(options: &[String]) -> Result<Vec<String>> {
 
 fn seccomp_profile(file: &Path) -> Result<String> {
     let failed = || format!("cannot read the seccomp profile {}", file.display());
-    let text = std::fs::read_to_string(file).with_context(failed)?;
+    let text = crate::small_file::text(file).with_context(failed)?;
     let profile: serde_json::Value = serde_json::from_str(&text).with_context(failed)?;
     Ok(profile.to_string())
 }

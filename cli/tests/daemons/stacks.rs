@@ -83,3 +83,40 @@ fn flags_of_compose_and_a_published_port_among_the_task_ports() {
     wait_until("the port answers", || cluster.ask(0, port).map(drop));
     assert!(cluster.ok(0, &line).stdout.contains("unchanged"));
 }
+
+#[test]
+fn messages_about_a_file_name_its_service_and_use_its_syntax() {
+    let cluster = Cluster::new(1);
+    cluster.init(0);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("compose.yaml").display().to_string();
+    let check = |keys: &str, volume: &str, part: &str, times: usize| {
+        let service = format!("image: i, network_mode: host, volumes: [v:/v], {keys}");
+        fs::write(
+            &path,
+            format!("services: {{web: {{{service}}}}}\nvolumes: {{v: {{{volume}}}}}"),
+        )
+        .unwrap();
+        let said = cluster
+            .run(0, &["stack", "deploy", "--dry-run", "-c", &path, "m"])
+            .stderr;
+        assert_eq!(said.matches(part).count(), times, "{said}");
+        said
+    };
+    check(
+        "deploy: {update_config: {order: start-first}}",
+        "",
+        "destroys a database",
+        1,
+    );
+    check("cpus: 4000", "", "service m_web: a limit of 4000 CPUs", 1);
+    let advice = "name: \"m_v-{{.Task.Slot}}\"";
+    check("scale: 2", "", advice, 1);
+    assert!(check("scale: 2", advice, "on one node", 0).contains("This is a plan"));
+    let long = format!("healthcheck: {{test: {}}}", "x".repeat(1 << 20));
+    check(&long, "", "service m_web has", 1);
+    let endless = cluster
+        .run(0, &["service", "create", "--env-file=/dev/zero", "i"])
+        .stderr;
+    assert!(endless.contains("larger than 16 MiB"), "{endless}");
+}

@@ -1,7 +1,7 @@
 //! Fixed addresses: `ipv4_address` and `ipv6_address`.
 //!
 //! Tasks get their addresses from the cluster. That does no harm if services find each other by name, so the key is
-//! only a warning. If the address stands anywhere else, a program would connect to nothing, and the file is refused.
+//! only a note. If the address stands anywhere else, a program would connect to nothing, and the file is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -37,10 +37,28 @@ pub(crate) fn check(services: &[Item<'_>], stack: &Stack) {
     for (address, service, field) in fixed {
         match uses.get(&address) {
             Some(place) => field.error(format!(
-                "fixed addresses are not supported, and {place} uses {address}: write the name {service} there"
+                "fixed addresses are not supported, and {place} uses {address}: {}",
+                advice(place, service)
             )),
-            None => field.ignore("the cluster chooses the addresses of tasks: use the names of services"),
+            None => field
+                .ignore("the cluster chooses the addresses of tasks: use the names of services"),
         }
+    }
+}
+
+/// What to write at a place instead of the address of a service.
+fn advice(place: &str, service: &str) -> String {
+    match place.rsplit('.').next() {
+        Some("dns") => format!(
+            "publish 53:53/udp and 53:53 in service {service}, and write the address of a node there"
+        ),
+        Some("extra_hosts") => format!(
+            "remove that entry, and add its name to the aliases of {service} in the network"
+        ),
+        _ => format!(
+            "write the name {service} there. If the program takes only addresses, publish the port of {service}, and \
+             write the address of a node"
+        ),
     }
 }
 

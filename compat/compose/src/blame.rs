@@ -3,7 +3,7 @@
 //! `core` validates specifications from every source and knows no keys. The key at fault is the one without which the
 //! error goes away.
 
-use swarmlet_core::model::{ContainerSpec, ServiceSpec, Setting};
+use swarmlet_core::model::{ContainerSpec, MAX_SPEC_BYTES, ServiceSpec, Setting};
 
 use crate::item::Item;
 
@@ -72,6 +72,7 @@ const KEYS: &[(&str, Clear)] = &[
 
 /// Validates the specification of a service, and reports an error at its key.
 pub(crate) fn validate(service: &Item<'_>, spec: &ServiceSpec) {
+    check_size(service, spec);
     let Err(error) = spec.validate() else { return };
     let without = |key: &str, clear: &dyn Fn(&mut ServiceSpec)| {
         let field = service.find(key)?;
@@ -93,6 +94,31 @@ pub(crate) fn validate(service: &Item<'_>, spec: &ServiceSpec) {
     found
         .map_or(service.clone(), |(field, _)| field)
         .error(error);
+}
+
+/// Refuses texts that alone exceed the size of a specification, at the largest key. Only a manager knows the exact size.
+fn check_size(service: &Item<'_>, spec: &ServiceSpec) {
+    let container = &spec.task.containers[0];
+    let sizes: [(&str, usize); 5] = [
+        ("environment", container.env.iter().map(String::len).sum()),
+        ("command", container.args.iter().map(String::len).sum()),
+        (
+            "entrypoint",
+            container.entrypoint.iter().map(String::len).sum(),
+        ),
+        ("labels", container.labels.values().map(String::len).sum()),
+        ("deploy.labels", spec.labels.values().map(String::len).sum()),
+    ];
+    let bytes: usize = sizes.iter().map(|(_, bytes)| bytes).sum();
+    if bytes > MAX_SPEC_BYTES {
+        let largest = sizes.iter().max_by_key(|(_, bytes)| bytes);
+        let field = largest.and_then(|(key, _)| service.find(key));
+        field.as_ref().unwrap_or(service).error(format!(
+            "the service has {} KiB of text, but the limit is {} KiB: move large values into mounted files",
+            bytes.div_ceil(1024),
+            MAX_SPEC_BYTES >> 10
+        ));
+    }
 }
 
 fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {

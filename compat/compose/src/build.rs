@@ -136,9 +136,6 @@ impl Build {
 pub(crate) fn read(service: &Item<'_>, image: &str, project: &Project<'_>) -> Option<Build> {
     let policy = service.entry("pull_policy");
     let asked = policy.as_ref().filter(|key| key.text() == Some("build"));
-    if let (Some(policy), None) = (&policy, asked) {
-        policy.ignore("the cluster pulls an image once for each version");
-    }
     let Some(section) = service.entry("build").filter(|key| !key.is_null()) else {
         if let Some(policy) = asked {
             policy.error("the service has nothing to build: add build: DIRECTORY");
@@ -232,7 +229,7 @@ fn read_field(field: &Item<'_>, build: &mut Build, project: &Project<'_>) {
             build.entitlements.extend(entitlement);
         }
         "provenance" | "sbom" => field.ignore("the cluster stores no attestations of images"),
-        "isolation" => field.ignore("the key has no effect on Linux"),
+        "isolation" => {}
         _ => field.unknown(&KEYS),
     }
 }

@@ -328,7 +328,9 @@ fn network_options(spec: &mut NetworkSpec, options: &Item<'_>) {
     }
     if let Some(mtu) = mtu {
         let parsed = NetworkSpec::parse_mtu(mtu.text().unwrap_or_default());
-        spec.mtu = parsed.map_err(|reason| mtu.ignore(reason)).ok();
+        spec.mtu = parsed
+            .map_err(|reason| mtu.warn(format!("{reason}: correct it")))
+            .ok();
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn stored(
             if let Ok(Found::File { access, .. }) = &found
                 && definition.has_default_mode.get()
             {
-                notes::mode_of_file(&path, access.mode, item);
+                notes::mode_of_file(item.text()?, access.mode, item);
             }
             content(found)
                 .map_err(|error| item.error(format!("cannot read {path}: {error}")))

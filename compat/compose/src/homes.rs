@@ -209,6 +209,7 @@ impl Chooser<'_> {
             let is_own = own.is_per_slot && subpath == SINGLE_FILE && exists;
             (!is_own).then(|| (above, Home::of(volume).join(subpath)))
         });
+        let shown = self.project.shown(path, &wish.item);
         let left = match running {
             // If `x-volume` gives the directory another volume, its contents follow.
             Some((above, _)) if self.homes.homes.contains_key(above) => return outer,
@@ -217,7 +218,7 @@ impl Chooser<'_> {
             None if exists => {
                 if let Some(outer) = outer {
                     wish.item.warn(format!(
-                        "{path} stays in its volume {}, separate from ./{} in volume {}: to share the data, copy it \
+                        "{shown} stays in its volume {}, separate from ./{} in volume {}: to share the data, copy it \
                          there, remove the stack and the first volume, and deploy again",
                         own.volume, outer.subpath, outer.volume
                     ));
@@ -229,7 +230,7 @@ impl Chooser<'_> {
         };
         let Some(home) = left else { return Some(own) };
         wish.item.warn(format!(
-            "{path} stays at ./{} in volume {}, that of a directory above it: for a new volume, write the mount in the \
+            "{shown} stays at ./{} in volume {}, that of a directory above it: for a new volume, write the mount in the \
              long form with x-volume: NAME",
             home.subpath, home.volume
         ));

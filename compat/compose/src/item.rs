@@ -77,9 +77,19 @@ impl<'a> Item<'a> {
         self.log.note(self.at, &self.path, text.to_string());
     }
 
-    /// Reports that the key has no effect. All keys with the same reason share one warning.
+    /// Reports that the key has no effect. All keys with the same reason share one note.
     pub(crate) fn ignore(&self, reason: &'static str) {
         self.log.ignore(self.at, &self.path, reason);
+    }
+
+    /// The same as a warning, for a key that the user should replace or remove.
+    pub(crate) fn warn_ignored(&self, advice: &'static str) {
+        self.log.warn_ignored(self.at, &self.path, advice);
+    }
+
+    /// Whether the text starts with `/` only because a variable is empty, as in `${REGISTRY}/shop`.
+    pub(crate) fn has_lost_start(&self) -> bool {
+        self.log.lost_starts.borrow().contains(&self.node.at)
     }
 
     /// Reports a key that does not exist. Keys that start with `x-` are for the user, and get at most a warning.

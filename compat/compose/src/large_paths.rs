@@ -59,11 +59,16 @@ impl Stack {
     }
 }
 
-/// Mounts a path that exceeds the limits of configs, or refuses it.
-pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
-    let Local { path, item, .. } = *local;
-    if let Some(text) = refusal(local, draft) {
-        return item.error(text);
+/// Mounts a path that exceeds the limits of configs, or refuses it. `excess` names the limit.
+pub(crate) fn mount(local: &Local<'_>, excess: &std::io::Error, draft: &mut Draft<'_>) {
+    let Local {
+        path, shown, item, ..
+    } = *local;
+    if let Some(writer) = writer(local, draft) {
+        return item.error(format!(
+            "{shown} is too large to travel with the stack: {excess}. This limit applies because {writer}. For data, \
+             mount a named volume, and fill it with swarmlet volume restore or swarmlet cp"
+        ));
     }
     let below = local.taken.iter();
     let below = below.filter_map(|other| path_below(local.target, other));
@@ -79,7 +84,7 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
         let mut digest = Digest([0; 32]);
         digest.0[..8].copy_from_slice(&(all.len() as u64).to_be_bytes());
         let too_large = item.message(format!(
-            "{path} is too large to travel with the stack (at most {} MiB, and {} files and directories): build it \
+            "{shown} is too large to travel with the stack (at most {} MiB, and {} files and directories): build it \
              into the image, or copy it to the hosts and write its absolute path there",
             LargePath::MAX_BYTES >> 20,
             LargePath::MAX_ENTRIES
@@ -94,7 +99,7 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
         digest
     });
     item.note(format!(
-        "{path} is large, so the cluster stores it like an image: not encrypted, and readable by every user of the container"
+        "{shown} is stored like an image, not encrypted, and readable by every user of the container: {excess}"
     ));
     draft.container.mounts.push(Mount {
         kind: MountKind::Bind,
@@ -105,8 +110,8 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
     });
 }
 
-/// A directory on a laptop must never cover the data that a service has written.
-fn refusal(local: &Local<'_>, draft: &Draft<'_>) -> Option<String> {
+/// Why a path cannot become a blob: a directory on a laptop must never cover the data that a service has written.
+pub(crate) fn writer(local: &Local<'_>, draft: &Draft<'_>) -> Option<String> {
     let (path, homes) = (local.path, &draft.project.homes);
     let mut inner = homes.within(path).into_iter();
     let (reason, advice) = if !local.read_only {
@@ -120,8 +125,5 @@ fn refusal(local: &Local<'_>, draft: &Draft<'_>) -> Option<String> {
         let reason = format!("another mount may write to {way} in it");
         (reason, "If that only reads, add :ro there")
     };
-    Some(format!(
-        "{path} is too large to travel with the stack, because {reason}. {advice}. For data, mount a named volume, and \
-         fill it with swarmlet volume restore or swarmlet cp"
-    ))
+    Some(format!("{reason}. {advice}"))
 }

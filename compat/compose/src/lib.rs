@@ -22,7 +22,8 @@
 //! with `variables` and `merge`. Then `service` translates each key of a service, with a module for each larger section.
 //! `settings` reads the keys of the table of settings. `limits` bounds the time and the memory of all this.
 //!
-//! Each key is translated, or reported with its position: as an error, or as a warning if the key can be ignored.
+//! Each key is translated, or reported with its position: as an error, as a warning if the user should act, or as a note.
+//! Keys whose loss no program notices, such as `version`, are skipped.
 //! `tests/corpus` contains a file for each case, with the expected result. `tests/answers` has the answers of Compose
 //! for env files, variables and merges.
 
@@ -59,11 +60,13 @@ mod paths;
 mod ports;
 mod pre_start;
 mod project;
+mod room;
 mod service;
 mod settings;
 mod sidecars;
 mod sources;
 mod spelling;
+mod stale;
 mod unsupported;
 mod values;
 mod variables;

@@ -12,12 +12,17 @@ use swarmlet_core::model::{LocalKind, LocalPath, Mount, ServiceMode, path_below}
 
 use crate::homes::Home;
 use crate::item::Item;
-use crate::paths::{Access, temporary, volume};
+use crate::paths::{Access, looks_like_file, temporary, volume};
 use crate::service::Draft;
 use crate::volume_names::PER_SLOT;
 
 /// The maximum number of empty directories in one that containers only read: each one is a mount.
 const MAX_EMPTY: usize = 200;
+
+/// Programs keep data in such files. Most other mounted files are settings or code, which they only read.
+const DATA_EXTENSIONS: [&str; 10] = [
+    "csv", "dat", "db", "json", "jsonl", "log", "rdb", "sqlite", "sqlite3", "txt",
+];
 
 /// A file or a directory below a relative path, or that path.
 #[derive(Debug, Clone)]
@@ -33,6 +38,8 @@ pub(crate) struct Entry {
 pub(crate) struct Local<'a> {
     /// The absolute path on the user's machine.
     pub(crate) path: &'a str,
+    /// The same for messages, relative to the file.
+    pub(crate) shown: &'a str,
     /// The path in the container, as the file writes it.
     pub(crate) target: &'a str,
     pub(crate) read_only: bool,
@@ -114,8 +121,8 @@ impl Local<'_> {
         }
         if empty.len() == MAX_EMPTY {
             self.item.warn(format!(
-                "only the first {MAX_EMPTY} empty directories of {} reach the container",
-                self.path
+                "only the first {MAX_EMPTY} empty directories of {} reach the container: build the others into the image",
+ self.shown
             ));
         }
         draft
@@ -182,14 +189,22 @@ impl Local<'_> {
 
     /// Tells the user what becomes of the path.
     fn tell(&self, home: Option<&Home>, volumes: &[Mount], entries: &[Entry], draft: &Draft<'_>) {
-        let (path, is_directory) = (self.path, entries[0].is_directory);
+        let (path, is_directory) = (self.shown, entries[0].is_directory);
         let files = entries.iter().filter(|entry| !entry.is_directory).count();
         let s = if files == 1 { "" } else { "s" };
         let travels = format!("{path} travels with the stack ({files} file{s})");
         let name = |mount: &Mount| mount.source.replace(PER_SLOT, ".SLOT");
         let names = volumes.iter().map(name).collect::<Vec<_>>().join(" and ");
-        self.item.note(match home {
-            Some(home) if home.is_per_slot => format!("{travels}: volume {names} keeps its changes"),
+        let is_missing = entries[0].access.is_none()
+            && (looks_like_file(self) || draft.project.homes.of(self.path).is_none());
+        let is_copy = home.is_none() && !is_directory && !self.read_only;
+        let text = match home {
+            _ if is_missing => format!(
+                "{path} does not exist, so the container gets an empty directory: create it, or correct the path"
+            ),
+            Some(home) if home.is_per_slot => {
+                format!("{travels}: volume {names} keeps its changes")
+            }
             Some(home) if !home.subpath.is_empty() => format!(
                 "{path} shares volume {names} with a directory above it: the tasks run on the node of that volume"
             ),
@@ -198,12 +213,20 @@ impl Local<'_> {
             None if !volumes.is_empty() => format!(
                 "{travels}, and shows what other mounts write to volume {names}: the tasks run on the node of that volume"
             ),
-            None if !is_directory && !self.read_only => format!(
+            None if is_copy => format!(
                 "{travels}: changes last as long as the container. Add :rw to keep them, or :ro to forbid them"
             ),
             None if entries[0].access.is_none() => return,
             None => travels,
-        });
+        };
+        let extension = path.rsplit('.').next().unwrap_or_default();
+        if let Some(home) = home.filter(|_| is_directory && files > 0 && !self.read_only) {
+            self.remember_files(home, &text, draft);
+        } else if is_missing || (is_copy && DATA_EXTENSIONS.contains(&extension)) {
+            self.item.warn(text);
+        } else {
+            self.item.note(text);
+        }
         let has_replicas = matches!(
             draft.spec.mode,
             ServiceMode::Replicated { replicas: 2.. } | ServiceMode::Global {}
@@ -213,18 +236,18 @@ impl Local<'_> {
                 "each replica keeps a separate copy of {path}: for one copy, mount its directory"
             ));
         }
-        if draft.spec.mode.is_global() && home.is_none() && draft.project.homes.of(path).is_some() {
+        if draft.spec.mode.is_global()
+            && home.is_none()
+            && draft.project.homes.of(self.path).is_some()
+        {
             self.item.warn(format!(
-                "a global service does not see what other services write to {path}: its tasks run on every node"
+                "a global service does not see what other services write to {path}: its tasks run on every node, so use a volume on shared storage"
             ));
-        }
-        if let Some(home) = home.filter(|_| is_directory && files > 0 && !self.read_only) {
-            self.remember_files(home, draft);
         }
     }
 
     /// Remembers a volume that gets files, and tells the user once.
-    fn remember_files(&self, home: &Home, draft: &Draft<'_>) {
+    fn remember_files(&self, home: &Home, start: &str, draft: &Draft<'_>) {
         let (path, volume) = (self.path, &home.volume);
         let place = (volume.clone(), home.subpath.clone());
         let mut shipped = draft.project.shipped.borrow_mut();
@@ -232,7 +255,7 @@ impl Local<'_> {
             return;
         }
         self.item.warn(format!(
-            "the container may write to {path}: volume {volume} on one node keeps what it writes. If it only reads, add \
+            "{start}. The container may write to it, so volume {volume} on one node keeps it. If it only reads, add \
              :ro, and its tasks can run on every node"
         ));
         let replaces = self.item.message(format!(

@@ -13,6 +13,12 @@ const MAX_ERRORS: usize = 100;
 /// A longer message quotes a long value, whose middle is left out.
 const MAX_TEXT_BYTES: usize = 1000;
 
+/// A message lists this many keys or paths.
+pub(crate) const MAX_LISTED: usize = 3;
+
+/// The user has to set each variable, so their list is longer.
+const MAX_LISTED_VARIABLES: usize = 100;
+
 /// A place in a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
@@ -85,16 +91,20 @@ pub(crate) struct Log {
     errors: RefCell<List>,
     warnings: RefCell<List>,
     notes: RefCell<List>,
-    /// Keys without effect, by the reason.
-    ignored: RefCell<BTreeMap<&'static str, Ignored>>,
     /// The variables without a value. The text of each message is a name.
     unset: RefCell<Vec<Message>>,
+    /// The values whose dollar signs are probably meant literally. Each has its own warning.
+    literal: RefCell<BTreeSet<Position>>,
+    /// The values that start with `/` only because a variable before it is empty.
+    pub(crate) lost_starts: RefCell<BTreeSet<Position>>,
 }
 
 #[derive(Debug, Default)]
 struct List {
     messages: Vec<Message>,
     known: BTreeSet<(Position, String)>,
+    /// Keys without effect, by the reason. They share one message.
+    ignored: BTreeMap<&'static str, Ignored>,
 }
 
 #[derive(Debug, Default)]
@@ -118,13 +128,18 @@ impl Log {
         self.notes.borrow_mut().add(at, key, text.into());
     }
 
-    /// Warns about a variable without a value. An error about the same value names it too.
-    pub(crate) fn unset(&self, at: &Position, key: &str, name: &str) {
-        let advice = format!(
-            "variable {name} is not set, so it is empty: set it in the environment or in .env, or write \
-             ${{{name}:-DEFAULT}}"
+    /// Warns about a text such as a password hash, a part of which was read as a variable.
+    pub(crate) fn literal_dollar(&self, at: &Position, key: &str, names: &BTreeSet<String>) {
+        self.literal.borrow_mut().insert(at.clone());
+        let names = listed(names.iter().map(|name| format!("${name}")), MAX_LISTED);
+        let text = format!(
+            "the value loses {names}, because no such variable is set: write $$ for each dollar sign, or set it"
         );
-        self.warn(at, key, advice);
+        self.warn(at, key, text);
+    }
+
+    /// Variables without a value share one warning. An error about the same value names the variable too.
+    pub(crate) fn unset(&self, at: &Position, key: &str, name: &str) {
         self.unset.borrow_mut().push(Message {
             at: at.clone(),
             key: key.to_owned(),
@@ -154,16 +169,15 @@ impl Log {
 
     /// What was noted so far.
     pub(crate) fn take_notes(&self) -> Vec<Message> {
-        self.notes.take().messages
+        self.notes.take().finish()
     }
 
-    /// Keys that are ignored for the same reason share one warning.
     pub(crate) fn ignore(&self, at: &Position, key: &str, reason: &'static str) {
-        let mut ignored = self.ignored.borrow_mut();
-        let ignored = ignored.entry(reason).or_default();
-        if ignored.known.insert(key.to_owned()) {
-            ignored.keys.push((at.clone(), key.to_owned()));
-        }
+        self.notes.borrow_mut().ignore(at, key, reason);
+    }
+
+    pub(crate) fn warn_ignored(&self, at: &Position, key: &str, advice: &'static str) {
+        self.warnings.borrow_mut().ignore(at, key, advice);
     }
 
     /// Whether there may be an error about a key or a part of it.
@@ -178,7 +192,7 @@ impl Log {
         let is_full = self.is_full();
         let mut errors = self.errors.into_inner().messages;
         errors.sort();
-        let unset = self.unset.into_inner();
+        let mut unset = self.unset.into_inner();
         for error in &mut errors {
             name_unset(error, &unset);
         }
@@ -192,21 +206,34 @@ impl Log {
         if !errors.is_empty() {
             return Err(Errors(errors));
         }
-        let mut warnings = self.warnings.into_inner().messages;
-        for (reason, Ignored { keys, .. }) in self.ignored.into_inner() {
-            let names: Vec<&str> = keys.iter().map(|(_, key)| key.as_str()).collect();
-            warnings.extend(keys.first().map(|(at, _)| Message {
-                at: at.clone(),
-                key: names.join(", "),
-                text: reason.to_owned(),
-            }));
-        }
+        let mut warnings = self.warnings.into_inner().finish();
+        let literal = self.literal.into_inner();
+        unset.retain(|one| !literal.contains(&one.at));
+        warnings.extend(about_unset(&unset));
         warnings.sort();
         Ok(warnings)
     }
 }
 
 impl List {
+    fn ignore(&mut self, at: &Position, key: &str, reason: &'static str) {
+        let ignored = self.ignored.entry(reason).or_default();
+        if ignored.known.insert(key.to_owned()) {
+            ignored.keys.push((at.clone(), key.to_owned()));
+        }
+    }
+
+    fn finish(mut self) -> Vec<Message> {
+        for (reason, Ignored { keys, .. }) in self.ignored {
+            self.messages.extend(keys.first().map(|(at, _)| Message {
+                at: at.clone(),
+                key: listed(keys.iter().map(|(_, key)| key), MAX_LISTED),
+                text: reason.to_owned(),
+            }));
+        }
+        self.messages
+    }
+
     /// An anchor is read once for each alias, but a mistake in it is one mistake.
     fn add(&mut self, at: &Position, key: &str, mut text: String) {
         if text.len() > MAX_TEXT_BYTES {
@@ -222,6 +249,44 @@ impl List {
             });
         }
     }
+}
+
+/// `a, b, c and 45 more`.
+pub(crate) fn listed(all: impl ExactSizeIterator<Item = impl ToString>, most: usize) -> String {
+    let more = all.len().saturating_sub(most);
+    let first = Vec::from_iter(all.take(most).map(|one| one.to_string())).join(", ");
+    match more {
+        0 => first,
+        _ => format!("{first} and {more} more"),
+    }
+}
+
+/// The warning about all variables without a value, at the first of them.
+fn about_unset(unset: &[Message]) -> Option<Message> {
+    let Message {
+        at,
+        key,
+        text: name,
+    } = unset.first()?.clone();
+    let names: BTreeSet<&str> = unset.iter().map(|one| one.text.as_str()).collect();
+    let (key, start, name) = if names.len() == 1 {
+        (
+            key,
+            format!("variable {name} is not set, so it is empty: set it"),
+            name.as_str(),
+        )
+    } else {
+        let names = listed(names.iter(), MAX_LISTED_VARIABLES);
+        (
+            String::new(),
+            format!("variables {names} are not set, so they are empty: set them"),
+            "NAME",
+        )
+    };
+    let text = format!(
+        "{start} in the environment or in .env, or write ${{{name}:-DEFAULT}}, or $$ for a dollar sign"
+    );
+    Some(Message { at, key, text })
 }
 
 fn is_within(key: &str, outer: &str) -> bool {

@@ -107,7 +107,7 @@ fn long(item: &Item<'_>) -> Option<Written> {
                     (flag == Some(true), flag == Some(false));
             }
             "x-volume" => written.volume = field.parsed(volume_key),
-            "consistency" => field.ignore("the consistency of mounts has no effect on Linux"),
+            "consistency" => {}
             "bind" | "volume" | "tmpfs" => options(&field, &mut written),
             _ => field.unknown(&KEYS),
         }
@@ -121,7 +121,9 @@ fn long(item: &Item<'_>) -> Option<Written> {
         return None;
     }
     if written.volume.is_some() && !written.is_local() {
-        item.warn("x-volume has no effect here: it names the volume of a relative path");
+        item.warn(
+            "x-volume has no effect here: it names the volume of a relative path, so remove it",
+        );
     }
     Some(written)
 }
@@ -196,9 +198,7 @@ pub(crate) fn short_option(
     item: &Item<'_>,
 ) {
     match (kind, option) {
-        (_, "cached" | "delegated" | "consistent") => {
-            item.ignore("the consistency of mounts has no effect on Linux");
-        }
+        (_, "cached" | "delegated" | "consistent") => {}
         (_, "z" | "Z") => item.ignore(NO_SELINUX),
         (MountKind::Volume, "nocopy") => options.volume.no_copy = true,
         (MountKind::Bind, _) => option.clone_into(&mut options.bind.propagation),

@@ -63,6 +63,7 @@ fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
             if is_local {
                 let local = Local {
                     path: &path,
+                    shown: &draft.project.shown(&path, item),
                     target: &target,
                     read_only,
                     is_explicit: is_explicit && !read_only,
@@ -71,19 +72,51 @@ fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
                 };
                 return paths::mount(&local, draft);
             }
-            if !options.bind.create_source {
+            if item
+                .entry("source")
+                .as_ref()
+                .unwrap_or(item)
+                .has_lost_start()
+            {
+                item.warn(format!("the host's {path} is mounted, because the variable before it is empty: give it a value"));
+            } else if !options.bind.create_source {
                 notes::host_path(&path, item);
             }
             path
         }
         MountKind::Volume if source.is_empty() => {
             options.volume.labels.extend(draft.project.labels());
-            anonymous(&target, &mount.from, draft)
+            let name = anonymous(&target, &mount.from, draft);
+            // Compose refuses `:/data`, but stacks with such a volume exist.
+            let is_lost = match item.is_map() {
+                true => item.entry("source").is_some(),
+                false => item.text().is_some_and(|text| text.starts_with(':')),
+            };
+            if is_lost {
+                item.warn(format!(
+                    "the source is empty, so each task keeps {target} in its own volume {}: name the source or set its \
+                     variable. To keep these volumes, write only the target",
+                    name.replace(PER_SLOT, ".SLOT")
+                ));
+            }
+            name
         }
         MountKind::Volume => {
             if source.contains('/') {
                 return item.error(format!(
                     "invalid volume name {source:?}: write ./{source} for a path"
+                ));
+            }
+            if source.contains("{{")
+                && draft
+                    .project
+                    .definitions
+                    .get(Kind::Volume, &source)
+                    .is_none()
+            {
+                return item.error(format!(
+                    "volume {source} is not defined: write a plain KEY here, and add KEY: {{name: {source:?}}} under \
+                     volumes: at the top of the file"
                 ));
             }
             let Some(volume) = draft.project.definitions.find(Kind::Volume, &source, item) else {

@@ -1,25 +1,54 @@
-//! Notes for the plan about services that are valid, but may not work as they do under Compose.
+//! Notes and warnings about services that are valid, but may not work as they do under Compose.
 
 use std::collections::BTreeMap;
 
-use swarmlet_core::model::{ContainerSpec, FileReference, FileSpec};
+use swarmlet_core::data_warnings;
+use swarmlet_core::model::{ContainerSpec, FileReference, FileSpec, ServiceSpec};
 
 use crate::item::Item;
+use crate::volume_names::Deployed;
 
 /// Paths that every Linux host with an engine has, or that a directory could not replace.
-const OF_EVERY_HOST: [&str; 12] = [
+const OF_EVERY_HOST: &[&str] = &[
     "",
+    "/bin",
+    "/boot",
+    "/etc",
+    "/etc/fstab",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
     "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/nsswitch.conf",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/etc/shadow",
+    "/etc/ssl",
+    "/etc/ssl/certs",
     "/etc/timezone",
+    "/home",
+    "/lib",
     "/lib/modules",
+    "/media",
+    "/mnt",
+    "/opt",
+    "/root",
     "/run",
     "/run/docker.sock",
     "/tmp",
+    "/usr",
+    "/usr/share/zoneinfo",
+    "/var",
+    "/var/lib",
     "/var/lib/docker",
     "/var/lib/docker/containers",
+    "/var/lib/docker/volumes",
     "/var/log",
     "/var/run",
     "/var/run/docker.sock",
+    "/var/tmp",
 ];
 
 /// Notes a path that the hosts must have. Whether the user's machine has it says nothing about them.
@@ -31,6 +60,40 @@ pub(crate) fn host_path(path: &str, item: &Item<'_>) {
              the long form with bind: {{create_host_path: true}}"
         ));
     }
+}
+
+/// Reports `${REGISTRY}/shop` with an empty variable. The process runtime can run such a path, so it is an error only if
+/// the deployment would wait for a task that no node can start.
+pub(crate) fn image(service: &Item<'_>, spec: &ServiceSpec, deployed: &Deployed) {
+    let Some(field) = service.entry("image").filter(Item::has_lost_start) else {
+        return;
+    };
+    let image = &spec.task.containers[0].image;
+    let text = format!(
+        "{image} is a path and no image, because the variable before it is empty: give it a value"
+    );
+    let is_deployed = deployed.services.iter().any(|old| {
+        old.name == spec.name && old.task.container().is_some_and(|old| old.image == *image)
+    });
+    let starts = !spec.is_triggered() && spec.mode.replicas() != Some(0);
+    match deployed.runs_only_images && starts && !is_deployed {
+        true => field.error(text),
+        false => field.warn(text),
+    }
+}
+
+/// Warns at the key that lets two tasks write to the same data. The leader has the same warning, but knows no files.
+pub(crate) fn two_writers(service: &Item<'_>, spec: &ServiceSpec) {
+    let Some(text) = data_warnings::two_writers(spec) else {
+        return;
+    };
+    let orders = ["deploy.update_config.order", "deploy.rollback_config.order"];
+    let mut orders = orders.into_iter().filter_map(|key| service.find(key));
+    let field = orders.find(|order| order.text() == Some("start-first"));
+    field
+        .as_ref()
+        .unwrap_or(service)
+        .warn(text.trim_end().replace('\n', " "));
 }
 
 /// Notes the file of a secret or a config that is executable or private. Compose mounts it with its mode.

@@ -48,8 +48,8 @@ pub(crate) fn depends_on(field: &Item<'_>, draft: &mut Draft<'_>) {
 /// As in Compose, a service starts after those of its `volumes_from`, whose images fill the new volumes.
 pub(crate) fn after_lenders(service: &Item<'_>, draft: &mut Draft<'_>) {
     for lender in mounts::lenders(service) {
-        lender.item.ignore(
-            "volumes_from shares only the volumes in the file, not those that an image declares",
+        lender.item.warn_ignored(
+            "volumes_from shares only the volumes in the file, not those that an image declares: name the volumes in both services instead",
         );
         let name = draft.project.service_name(lender.service);
         if !draft.spec.depends_on.iter().any(|one| one.service == name) {

@@ -20,11 +20,9 @@ use crate::large_paths::{self, LargePath};
 use crate::local_mounts::{Entry, Local};
 use crate::message::Message;
 use crate::project::Project;
+use crate::room::{MAX_BYTES, Room};
 use crate::service::Draft;
 use crate::volume_names::Owner;
-
-/// All files that travel with a stack may have this size together: managers keep them in memory.
-const MAX_BYTES: usize = 1000 << 10;
 
 /// The maximum number of files in a directory: each one is a mount in the container.
 const MAX_FILES: usize = 200;
@@ -34,9 +32,6 @@ const MAX_VISITS: usize = 1_000;
 
 /// The same for all mounts of a stack together.
 const MAX_ALL_VISITS: usize = 20_000;
-
-/// The errors of a search that has reached one of these limits.
-const TOO_LARGE: [io::ErrorKind; 2] = [io::ErrorKind::FileTooLarge, io::ErrorKind::QuotaExceeded];
 
 /// The maximum length of a name in the cluster.
 const MAX_NAME: usize = 64;
@@ -104,6 +99,7 @@ pub(crate) struct Shipped {
     /// See [`Stack::filled`](crate::Stack::filled).
     pub(crate) filled: BTreeMap<(String, String), Message>,
     pub(crate) large: Vec<LargePath>,
+    pub(crate) room: Room,
     names: BTreeMap<String, String>,
     bytes: usize,
     visits: usize,
@@ -120,6 +116,10 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
         ..
     } = *local;
     let project = draft.project;
+    let may_be_blob = large_paths::writer(local, draft).is_none();
+    if may_be_blob && project.shipped.borrow().room.is_reserving {
+        return;
+    }
     let is_written = project.written.contains(path);
     let mut files = Vec::new();
     let limit = MAX_ALL_VISITS.min(project.shipped.borrow().visits + MAX_VISITS);
@@ -128,28 +128,25 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
         item,
         taken,
         limit,
+        bytes_before: project.shipped.borrow().bytes,
         entries: RefCell::default(),
         added: RefCell::default(),
     };
     let found = search.collect(path, target.trim_end_matches('/'), &mut files);
-    let looks_like_file = has_extension(path) && has_extension(target) && !target.ends_with('/');
+    let found = found.and_then(|found| search.keep(local.shown, may_be_blob).map(|()| found));
     let is_directory = match found {
         Ok(is_directory) => is_directory,
         // A directory in place of a file would only break the program, whose old tasks still work.
         Err(error)
-            if error.kind() == io::ErrorKind::NotFound && (is_written || !looks_like_file) =>
+            if error.kind() == io::ErrorKind::NotFound
+                && (is_written || !looks_like_file(local)) =>
         {
-            if looks_like_file || project.homes.of(path).is_none() {
-                item.warn(format!(
-                    "{path} does not exist, so the container gets an empty directory: create it, or correct the path"
-                ));
-            }
             search.note(target.trim_end_matches('/'), true, None);
             true
         }
-        Err(error) if TOO_LARGE.contains(&error.kind()) => {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
             search.undo();
-            return large_paths::mount(local, draft);
+            return large_paths::mount(local, &error, draft);
         }
         Err(error) => return item.error(refusal(path, &error)),
     };
@@ -167,6 +164,15 @@ pub(crate) fn mount(local: &Local<'_>, draft: &mut Draft<'_>) {
     });
     local.add(search.entries.into_inner(), earlier, draft);
     draft.container.configs.extend(files);
+}
+
+/// Whether a missing path was probably meant to be a file.
+pub(crate) fn looks_like_file(local: &Local<'_>) -> bool {
+    has_extension(local.path) && has_extension(local.target) && !local.target.ends_with('/')
+}
+
+fn too_large(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::FileTooLarge, reason)
 }
 
 /// Whether a path looks like that of a file. `conf.d` and `.ssh` do not.
@@ -194,6 +200,8 @@ struct Search<'a> {
     taken: &'a BTreeSet<String>,
     /// The number of visits in [`Shipped`] at which the search ends.
     limit: usize,
+    /// The size of the files of earlier mounts.
+    bytes_before: usize,
     /// What was found, each directory before its contents.
     entries: RefCell<Vec<Entry>>,
     /// The paths of the files that no earlier mount has.
@@ -201,6 +209,42 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Keeps the files that were found, unless later mounts need their room. It comes after the search, because a
+    /// shorter search could give the configs of a running stack other names.
+    fn keep(&self, shown: &str, may_be_blob: bool) -> io::Result<()> {
+        let Shipped {
+            files, room, bytes, ..
+        } = &mut *self.project.shipped.borrow_mut();
+        let own = *bytes - self.bytes_before;
+        let later = room
+            .reserved
+            .iter()
+            .filter(|(path, _)| !files.contains_key(*path));
+        if may_be_blob && own > 0 && *bytes + later.map(|(_, size)| size).sum::<usize>() > MAX_BYTES
+        {
+            return Err(too_large(format!(
+                "writable paths need its part of the shared {} KiB",
+                MAX_BYTES >> 10
+            )));
+        }
+        room.users.push((shown.to_owned(), own));
+        Ok(())
+    }
+
+    fn visit(&self) -> io::Result<()> {
+        let mut shipped = self.project.shipped.borrow_mut();
+        if shipped.visits >= self.limit {
+            return Err(too_large(match self.limit {
+                MAX_ALL_VISITS => {
+                    format!("all paths have more than {MAX_ALL_VISITS} files and directories")
+                }
+                _ => format!("it has more than {MAX_VISITS} files and directories"),
+            }));
+        }
+        shipped.visits += 1;
+        Ok(())
+    }
+
     /// Takes the files that were found out of the stack again.
     fn undo(&self) {
         let mut shipped = self.project.shipped.borrow_mut();
@@ -226,10 +270,7 @@ impl Search<'_> {
         target: &str,
         files: &mut Vec<FileReference>,
     ) -> io::Result<bool> {
-        if self.project.shipped.borrow().visits >= self.limit {
-            return Err(io::ErrorKind::QuotaExceeded.into());
-        }
-        self.project.shipped.borrow_mut().visits += 1;
+        self.visit()?;
         let mut entries = match self.project.find(Path::new(path))? {
             Found::Directory(entries, access) => {
                 self.note(target, true, Some(access));
@@ -241,8 +282,11 @@ impl Search<'_> {
                 let mut shipped = self.project.shipped.borrow_mut();
                 let is_new = !shipped.files.contains_key(path);
                 let bytes = shipped.bytes + if is_new { content.len() } else { 0 };
-                if bytes > MAX_BYTES || files.len() == MAX_FILES {
-                    return Err(io::ErrorKind::FileTooLarge.into());
+                if bytes > MAX_BYTES {
+                    return Err(too_large(shipped.room.excess(bytes - self.bytes_before)));
+                }
+                if files.len() == MAX_FILES {
+                    return Err(too_large(format!("it has more than {MAX_FILES} files")));
                 }
                 shipped.bytes = bytes;
                 self.added
@@ -277,9 +321,10 @@ impl Search<'_> {
             let path = format!("{}/{entry}", path.trim_end_matches('/'));
             match self.collect(&path, &target, files) {
                 // Editors create such links while they change a file.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self
-                    .item
-                    .warn(format!("{path} is left out: it is a link to nothing")),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => self.item.warn(format!(
+                    "{} is left out: it is a link to nothing, so correct or remove it",
+                    self.project.shown(&path, self.item)
+                )),
                 found => {
                     found?;
                 }

@@ -148,7 +148,7 @@ pub(crate) fn without_mapping(service: &Item<'_>, spec: &mut ServiceSpec) {
     if spec.ports.len() < before
         && let Some(field) = service.entry("ports")
     {
-        field.ignore("ports are only mapped to others in a network of the cluster");
+        field.warn_ignored("ports are only mapped to others in a network of the cluster: remove them, or network_mode");
     }
 }
 
@@ -200,7 +200,7 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
                     networks.filter_map(|one| one.parsed(str::parse)).collect();
             }
             "x-forward" => template.options.forward = field.parsed(str::parse)?,
-            "name" | "app_protocol" => field.ignore("descriptions of ports have no effect"),
+            "name" | "app_protocol" => {}
             _ => field.unknown(&KEYS),
         }
     }

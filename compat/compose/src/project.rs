@@ -17,12 +17,12 @@ use crate::item::Item;
 use crate::large_paths::LargePath;
 use crate::limits::MAX_SERVICES;
 use crate::message::{Errors, Log, Message, Position};
-use crate::paths::{Found, Shipped, clean};
+use crate::paths::{Found, Shipped, clean, way};
 use crate::sources::{Files, ReadFile, Reader, Source, content};
 use crate::variables::{Variables, replaced};
 use crate::volume_names::{self, Deployed, Owner};
 use crate::yaml::{Node, parse};
-use crate::{addresses, jobs, mounts, notes, order, ports, service, sidecars};
+use crate::{addresses, jobs, mounts, notes, order, ports, room, service, sidecars, stale};
 
 const KEYS: [&str; 9] = [
     "include", "name", "version", "services", "jobs", "networks", "volumes", "secrets", "configs",
@@ -43,7 +43,7 @@ pub struct Stack {
     pub configs: Vec<FileSpec>,
     /// The services, each after those that it depends on.
     pub services: Vec<Service>,
-    /// What the user should know, although the stack can be deployed.
+    /// What the user should change, although the stack can be deployed.
     pub warnings: Vec<Message>,
     /// What becomes of paths, and what may work differently than under Compose.
     pub notes: Vec<Message>,
@@ -143,6 +143,16 @@ impl Project<'_> {
             text += "parent/";
         }
         text
+    }
+
+    /// An absolute path as the file of `item` would write it: `./conf` or `../data`.
+    pub(crate) fn shown(&self, path: &str, item: &Item<'_>) -> String {
+        let way = way(&self.scopes.of(item.at).directory, Path::new(path));
+        if way.starts_with("../") {
+            way
+        } else {
+            format!("./{way}")
+        }
     }
 
     /// The absolute path for a path in the file.
@@ -279,12 +289,15 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
     if let Some(deployed) = deployed {
         project.volumes = volume_names::choose(&project, deployed);
     }
-    project.homes = homes::choose(
-        &services,
-        &project,
-        deployed.unwrap_or(&Deployed::default()),
-    );
+    let empty = Deployed::default();
+    let deployed = deployed.unwrap_or(&empty);
+    project.homes = homes::choose(&services, &project, deployed);
+    room::reserve(&services, &project);
     let (stack, names) = translate(&services, &project);
+    for (item, service) in services.iter().zip(&stack.services) {
+        notes::image(item, &service.spec, deployed);
+        stale::check(item, service, &project);
+    }
     Some(checked(stack, &names, &services, &project))
 }
 
@@ -296,7 +309,6 @@ fn active_services<'a>(
 ) -> Option<Vec<Item<'a>>> {
     for field in document.entries() {
         match field.name {
-            "version" => field.ignore("the version of the format has no effect"),
             "models" => field.error("models is not supported: remove the key"),
             name if KEYS.contains(&name) => {}
             _ => field.unknown(&KEYS),
@@ -389,6 +401,12 @@ fn checked(
     let mut services = sidecars::join(stack.services, items, project);
     for (service, name) in names {
         service::add_name(&mut services, &project.service_name(service), name);
+    }
+    for item in items {
+        let name = project.service_name(item.name);
+        if let Some(service) = services.iter().find(|one| one.spec.name == name) {
+            notes::two_writers(item, &service.spec);
+        }
     }
     stack.services = order::sort(services);
     stack.notes = project.log.take_notes();

@@ -83,8 +83,8 @@ pub(crate) struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Gives a service a further name in all its networks. Returns `false` if another service has this name.
-    fn add_name(&mut self, item: &Item<'_>, service: &str, name: &str) -> bool {
+    /// Gives a service a further name in all its networks.
+    fn add_name(&mut self, item: &Item<'_>, service: &str, name: &str) {
         let services = &self.project.services;
         if !services.contains_key(service) {
             let known = services.keys().map(String::as_str);
@@ -92,13 +92,11 @@ impl Draft<'_> {
             item.error(format!("service {service} is not defined: {advice}"));
         } else if service != name && services.contains_key(name) {
             item.warn(format!(
-                "{name} is the name of another service: containers do not find {service} by it"
+                "{name} is the name of another service: containers do not find {service} by it, so choose another name"
             ));
-            return false;
         } else {
             self.names.push((service.to_owned(), name.to_owned()));
         }
-        true
     }
 
     /// Reads a key that has no section of its own in [`read`].
@@ -129,19 +127,13 @@ impl Draft<'_> {
             "configs" => files::references(field, FileKind::Config, self),
             "depends_on" => order::depends_on(field, self),
             "container_name" => {
-                if field
-                    .text()
-                    .is_some_and(|name| self.add_name(field, self.name, name))
-                {
-                    field.ignore(match self.spec.task.engine_network() {
-                        None => "swarmlet names the containers; other services can use this name as a host name",
-                        Some(_) => "swarmlet names the containers",
-                    });
+                if let Some(name) = field.text() {
+                    self.add_name(field, self.name, name);
                 }
             }
             "links" => self.links(field),
-            "attach" | "develop" => field.ignore("the key has no effect in a cluster"),
-            "expose" => field.ignore("containers reach each other on every port without it"),
+            // No container works differently without these.
+            "attach" | "develop" | "expose" => {}
             // These are read together with other keys.
             "build" | "pull_policy" | "pre_start" => {}
             "deploy" | "restart" | "environment" | "env_file" | "networks" | "profiles"
@@ -158,11 +150,11 @@ impl Draft<'_> {
     fn links(&mut self, field: &Item<'_>) {
         for item in field.items() {
             let link = item.text().unwrap_or_default();
-            match link.split_once(':') {
-                Some((service, name)) if service != name => {
-                    self.add_name(&item, service, name);
-                }
-                _ => field.ignore("services find each other by name without links"),
+            if let Some((service, name)) = link
+                .split_once(':')
+                .filter(|(service, name)| service != name)
+            {
+                self.add_name(&item, service, name);
             }
         }
     }
@@ -186,14 +178,10 @@ pub(crate) fn read(item: &Item<'_>, project: &Project<'_>) -> (Service, Vec<(Str
         first_dependency: None,
         names: Vec::new(),
     };
-    // `container_name` depends on `network_mode`.
-    let (first, others): (Vec<_>, Vec<_>) = item
-        .entries()
-        .into_iter()
-        .filter(|field| jobs::is_service_key(item, field))
-        .partition(|field| field.name == "network_mode");
-    for field in first.iter().chain(&others) {
-        draft.field(field);
+    for field in item.entries() {
+        if jobs::is_service_key(item, &field) {
+            draft.field(&field);
+        }
     }
     let build = build::read(item, &draft.container.image, project);
     if let Some(build) = &build {

@@ -123,7 +123,9 @@ pub(crate) fn check_keys(sidecar: &Item<'_>) {
     let keys = of_task.map(Setting::compose_key);
     for key in keys.chain(IGNORED.map(str::to_owned)) {
         if let Some(field) = given(&key) {
-            field.ignore("a sidecar follows the service whose network it shares");
+            field.warn_ignored(
+                "a sidecar follows the service whose network it shares: move the key there",
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Keys of a service that Compose knows and swarmlet does not.
 //!
-//! A key that only tunes how containers share a host is a warning: the program works without it. A key that the program
+//! A key that only tunes how containers share a host is ignored: the program works without it. A key that the program
 //! may depend on is an error.
 
 use crate::item::Item;
@@ -37,7 +37,7 @@ pub(crate) fn report(field: &Item<'_>) -> bool {
         field.error(format!("{name} is not supported: {advice}"));
         return true;
     }
-    field.ignore(match field.name {
+    field.warn_ignored(match field.name {
         "cpu_count" | "cpu_percent" | "cpu_period" | "cpu_quota" | "cpu_rt_period"
         | "cpu_rt_runtime" | "cpu_shares" | "cpuset" => {
             "the key has no effect: limit the processor time with cpus"
@@ -46,7 +46,8 @@ pub(crate) fn report(field: &Item<'_>) -> bool {
             "the key has no effect: limit the memory with mem_limit"
         }
         "annotations" | "blkio_config" | "isolation" | "storage_opt" => {
-            "the key has no effect in a cluster"
+            field.ignore("the key has no effect in a cluster");
+            return true;
         }
         _ => return false,
     });

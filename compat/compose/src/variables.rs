@@ -98,7 +98,27 @@ pub(crate) fn replaced(
     for name in &expansion.unset {
         log.unset(at, key, name);
     }
-    result.map_err(|error| log.error(at, key, error)).ok()
+    if looks_literal(text, &expansion.unset) {
+        log.literal_dollar(at, key, &expansion.unset);
+    }
+    let result = result.map_err(|error| log.error(at, key, error)).ok()?;
+    let start = text.split('/').next().unwrap_or_default();
+    // `${ROOT:-}/data` says that the start may be empty.
+    if result.starts_with('/')
+        && start.starts_with('$')
+        && !start.contains(['-', '+'])
+        && Expansion::new(layers)
+            .substitute(start)
+            .is_ok_and(|start| start.is_empty())
+    {
+        log.lost_starts.borrow_mut().insert(at.clone());
+    }
+    Some(result)
+}
+
+/// Whether variables without a value are probably parts of a password, of a hash such as `$2y$05$abc`, or of a script.
+fn looks_literal(text: &str, unset: &BTreeSet<String>) -> bool {
+    !text.contains("${") && unset.iter().any(|name| name.contains(char::is_lowercase))
 }
 
 /// Refuses a value with bytes that its file's encoding does not have.

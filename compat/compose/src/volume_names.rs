@@ -42,6 +42,8 @@ pub struct Deployed {
     pub services: Vec<ServiceSpec>,
     /// The names of its volumes.
     pub volumes: BTreeSet<String>,
+    /// Whether all its nodes have container engines, so that none can run the path of a program.
+    pub runs_only_images: bool,
 }
 
 /// What a volume without a name belongs to.

@@ -8,7 +8,7 @@ use swarmlet_core::data_warnings;
 use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
 use swarmlet_core::images::foreign_builds;
-use swarmlet_core::model::{NAMESPACE_LABEL, NodeId, NodeSpec, Timestamp, Version};
+use swarmlet_core::model::{Deployment, NAMESPACE_LABEL, NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
 use swarmlet_core::schema::{self, Asked};
 use swarmlet_core::state::State;
@@ -18,8 +18,8 @@ use swarmlet_proto::v1::planned_change::Change as Request;
 use super::{ControlService, certificates, expected, files, networks, nodes, required, resolve};
 use crate::{random, status};
 
-/// Maximum number of changes in one plan. `scale` sends one change per service, and every change is applied.
-const MOST_CHANGES: usize = 1000;
+/// Maximum number of changes in one plan: as many as a deployment may have.
+const MOST_CHANGES: usize = Deployment::MAX_CHANGES as usize;
 
 /// Reads the planned changes and checks them with the same rules as real ones. Also returns the warnings about images.
 ///

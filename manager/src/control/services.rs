@@ -6,7 +6,9 @@ use tonic::Status;
 use swarmlet_core::admission;
 use swarmlet_core::edit::{self, ServiceEdit};
 use swarmlet_core::images;
-use swarmlet_core::model::{MAX_SPEC_BYTES, Service, ServiceSpec, Shared, Task, TaskSpec};
+use swarmlet_core::model::{
+    InvalidSpec, MAX_SPEC_BYTES, NAMESPACE_LABEL, Service, ServiceSpec, Shared, Task, TaskSpec,
+};
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_proto::convert::pack_tasks;
@@ -89,6 +91,11 @@ pub(super) fn validated(
     spec.validate()
         .and_then(|()| admission::service(state, before, &spec))
         .and_then(|()| admission::replicas(state, before, &spec, size))
+        // One command deploys all services of a stack.
+        .map_err(|error| match spec.labels.contains_key(NAMESPACE_LABEL) {
+            true => InvalidSpec(format!("service {}: {error}", spec.name)),
+            false => error,
+        })
         .map_err(|error| status::of_spec(&error))?;
     schema::check(state, features, Asked::Service(&spec))
         .map_err(|error| status::of_feature(&error))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swarmlet_core::model::{Constraint, ConstraintOp, ServiceSpec, Volume};
+use swarmlet_core::model::{Constraint, ConstraintOp, NAMESPACE_LABEL, ServiceSpec, Volume};
 use swarmlet_core::operations;
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, presence};
@@ -47,9 +47,20 @@ fn one_node(state: &State, spec: &ServiceSpec) -> Option<String> {
     let replicas = spec.mode.replicas().filter(|&replicas| replicas > 1)?;
     let ties = |name: &String| !state.volume(name).is_some_and(|volume| volume.is_per_node);
     let volume = spec.shared_volumes(None).into_iter().find(ties)?;
+    let is_of_path = spec.task.containers.iter().any(|container| {
+        let mut mounts = container.mounts.iter();
+        mounts.any(|mount| mount.source == volume && container.is_local_volume(mount))
+    });
+    let name = format!("{volume}-{{{{.Task.Slot}}}}");
+    let setting = match spec.labels.contains_key(NAMESPACE_LABEL) {
+        true if is_of_path => "remove the source from the mount".to_owned(),
+        true => format!("add `name: \"{name}\"` to its entry in the top-level `volumes`"),
+        false => format!("source={name}"),
+    };
     Some(format!(
-        "all {replicas} tasks of service {} will run on one node, because they share volume {volume}.\n\
-         To spread them, give each one its own volume: source={volume}-{{{{.Task.Slot}}}}\n",
+        "note: all {replicas} tasks of service {} will run on one node, because they share volume {volume}.\n\
+         To spread tasks that need the same files, such as uploads, use shared storage such as NFS.\n\
+         If each task needs only its own files, give it a new, empty volume: {setting}\n",
         spec.name
     ))
 }
@@ -69,10 +80,14 @@ fn other_nodes(state: &State, spec: &ServiceSpec) -> Option<String> {
         return None;
     }
     let path = spec.task.written_paths().next()?;
+    let constraint = match spec.labels.contains_key(NAMESPACE_LABEL) {
+        true => "add node.hostname==HOST to deploy.placement.constraints",
+        false => "--constraint node.hostname==HOST",
+    };
     Some(format!(
         "service {} writes to {path} on its node. If that node is lost or drained, it starts on another node, with the \
          files that are there.\n\
-         Unless all nodes share this directory, use a named volume, or --constraint node.hostname==HOST\n",
+         Unless all nodes share this directory, use a named volume, or {constraint}\n",
         spec.name
     ))
 }

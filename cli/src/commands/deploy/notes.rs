@@ -31,7 +31,7 @@ pub(super) fn print(stack: &Stack, existing: &BTreeMap<String, Service>, plan: &
         }
     }
     for note in stack.notes.iter().filter(|_| is_due) {
-        eprintln!("{note}");
+        eprintln!("note: {note}");
     }
     for spec in stack.services.iter().map(|service| &service.spec) {
         let old = existing.get(&spec.name);

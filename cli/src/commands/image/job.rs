@@ -102,7 +102,7 @@ impl Call<'_> {
                     .push(format!("--secret=id={id},\"src={path}\""));
                 return Ok(());
             }
-            (BuildSecret::File(path), Place::Node) => std::fs::read_to_string(path)
+            (BuildSecret::File(path), Place::Node) => crate::small_file::text(path)
                 .with_context(|| format!("cannot read secret {id} as text from {path}"))?,
             (BuildSecret::Value(value), _) => value.clone(),
         };

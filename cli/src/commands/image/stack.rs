@@ -57,6 +57,7 @@ pub(crate) async fn build(
     let nodes: Vec<Node> = client.nodes_by_id().await?.into_values().collect();
     let parts = parts(stack);
     let wanted = wanted(&parts, &is_asked, &nodes)?;
+    wanted.iter().try_for_each(|one| check_files(one.build))?;
     let references = match args.plan.dry_run {
         true => assume_unchanged(&wanted, client).await?,
         false => build_all(&wanted, built_by, args, client).await?,
@@ -68,6 +69,31 @@ pub(crate) async fn build(
         }
     }
     Ok(references.into_iter().collect())
+}
+
+/// Finds a wrong path before the first build starts, and in a dry run.
+fn check_files(build: &Build) -> Result<()> {
+    let Build { image, context, .. } = build;
+    if build.is_remote() {
+        return Ok(());
+    }
+    ensure!(
+        Path::new(context).is_dir(),
+        "cannot build {image}: its context {context} is no directory: correct build in the Compose file"
+    );
+    // The last name is Podman's, which may be installed as `docker`.
+    let usual =
+        ["Dockerfile", "dockerfile", "Containerfile"].map(|name| format!("{context}/{name}"));
+    let paths = build
+        .dockerfile
+        .as_ref()
+        .map_or(&usual[..], std::slice::from_ref);
+    ensure!(
+        build.dockerfile_inline.is_some() || paths.iter().any(|path| Path::new(path).exists()),
+        "cannot build {image}: {} does not exist: create it, or correct build in the Compose file",
+        paths[0]
+    );
+    Ok(())
 }
 
 /// One service for each container, in their order. A sidecar runs on the nodes of its main service.
@@ -266,12 +292,6 @@ async fn build_all(
     };
     let mut images = BTreeMap::new();
     for one in wanted {
-        let context = &one.build.context;
-        ensure!(
-            one.build.is_remote() || Path::new(context).is_dir(),
-            "cannot build {}: its context {context} is no directory: correct build in the Compose file",
-            one.build.image
-        );
         images.extend(
             one.services
                 .iter()
@@ -352,6 +372,22 @@ mod tests {
 
     use super::*;
     use crate::output::samples;
+
+    #[test]
+    fn a_build_needs_its_context_and_its_dockerfile() {
+        let dir = tempfile::tempdir().unwrap();
+        let context = dir.path().join("app");
+        let build = Build {
+            context: context.display().to_string(),
+            ..Build::default()
+        };
+        let error = || check_files(&build).unwrap_err().to_string();
+        assert!(error().contains("app is no directory"));
+        std::fs::create_dir(&context).unwrap();
+        assert!(error().contains("app/Dockerfile does not exist"));
+        std::fs::write(context.join("dockerfile"), "").unwrap();
+        check_files(&build).unwrap();
+    }
 
     /// The builds for a cluster of the nodes `amd64` and `arm64`, each with the services that get its image.
     #[track_caller]

@@ -11,9 +11,7 @@ use swarmlet_compose::{Access, Deployed, Found, Source, Stack};
 
 use crate::args::ComposeFlags;
 use crate::commands::large_paths;
-
-/// The maximum size of a file that is read: more than any part of a stack may have.
-const MAX_FILE: u64 = 16 << 20;
+use crate::small_file;
 
 /// Reads what is at a path.
 pub(super) fn look(path: &Path) -> io::Result<Found> {
@@ -39,8 +37,8 @@ pub(super) fn look(path: &Path) -> io::Result<Found> {
     if !metadata.is_file() {
         return Err(io::Error::other("it is neither a file nor a directory"));
     }
-    if metadata.len() > MAX_FILE {
-        return Err(too_large());
+    if metadata.len() > small_file::MAX_BYTES {
+        return Err(small_file::too_large());
     }
     Ok(Found::File {
         content: std::fs::read(path)?,
@@ -54,11 +52,6 @@ fn is_loop(path: &Path, target: &std::fs::Metadata) -> bool {
         |found: std::fs::Metadata| (found.dev(), found.ino()) == (target.dev(), target.ino());
     let mut above = path.ancestors().skip(1);
     path.is_symlink() && above.any(|path| std::fs::metadata(path).is_ok_and(is_target))
-}
-
-fn too_large() -> io::Error {
-    let text = format!("it is larger than {} MiB", MAX_FILE >> 20);
-    io::Error::new(io::ErrorKind::FileTooLarge, text)
 }
 
 /// Whether a path is a pipe, as in `-c <(COMMAND)`.
@@ -131,10 +124,7 @@ impl Input {
             // Pipes below a directory of the stack have no content.
             return look(path);
         };
-        let mut content = Vec::new();
-        if pipe.take(MAX_FILE + 1).read_to_end(&mut content)? as u64 > MAX_FILE {
-            return Err(too_large());
-        }
+        let content = small_file::bytes(pipe)?;
         self.piped
             .borrow_mut()
             .insert(path.to_owned(), content.clone());

@@ -1,4 +1,4 @@
-# Keys that only tune how containers share a host are warnings, and change nothing.
+# Keys that only tune how containers share a host get a warning or a note, and change nothing.
 services:
   a:
     image: web

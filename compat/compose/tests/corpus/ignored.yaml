@@ -1,4 +1,4 @@
-# Keys without effect: one warning for each reason, and none of them changes the specification.
+# Harmless keys get no message, and none of them changes the specification.
 version: "3.8"
 x-extension: {a: 1}
 services:

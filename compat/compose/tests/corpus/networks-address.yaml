@@ -1,4 +1,4 @@
-# A fixed address that nothing uses is a warning.
+# A fixed address that nothing uses is a note.
 services:
   a: {image: web, networks: {back: {ipv4_address: 10.5.0.9}}, environment: [OTHER=10.5.0.90]}
 networks:

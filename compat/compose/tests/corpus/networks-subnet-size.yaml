@@ -1,4 +1,4 @@
-# The first subnet of a usable size counts. The others are warnings.
+# The first subnet of a usable size counts. The others are reported.
 services:
   a: {image: web}
 networks:

@@ -20,6 +20,7 @@ fn translated(services: &[&str]) -> Result<Stack, String> {
         "/s/site" => Ok(Found::from(Vec::from_iter((0..300).map(|n| n.to_string())))),
         "/s/model.bin" => Err(io::ErrorKind::FileTooLarge.into()),
         "/s/small" => Ok(vec![0_u8; 900 << 10].into()),
+        "/s/two" => Ok(vec![0_u8; 101 << 10].into()),
         "/s/site/data" => Err(io::ErrorKind::NotFound.into()),
         path if path.starts_with("/s/site/") => Ok(vec![0_u8; 4000].into()),
         _ => Err(io::ErrorKind::NotFound.into()),
@@ -67,5 +68,37 @@ fn what_a_container_may_write_is_refused() {
         let error = translated(services).map(drop).unwrap_err();
         assert!(error.contains(reason), "{error}");
         assert!(error.contains("swarmlet volume restore or swarmlet cp"));
+    }
+}
+
+#[test]
+fn writable_paths_get_their_room_in_any_order() {
+    for services in [
+        &["./small:/a:ro, ./two:/b"][..],
+        &["./two:/b, ./small:/a:ro"],
+        &["./small:/a:ro", "./two:/b:ro", "./two:/b:rw"],
+    ] {
+        let stack = translated(services).unwrap();
+        let large = Vec::from_iter(stack.large.iter().map(|it| it.path.as_str()));
+        assert_eq!(large, ["/s/small"], "{services:?}");
+    }
+    // A file that two mounts have takes its room once.
+    assert_eq!(
+        translated(&["./small:/a:ro", "./small:/b"]).unwrap().large,
+        []
+    );
+}
+
+#[test]
+fn a_refusal_names_the_limit_and_what_has_used_it() {
+    for (mounts, reason) in [
+        (
+            "./small:/a, ./two:/b",
+            "at least 101 KiB, and all paths share 1000 KiB, used by ./small (900 KiB).",
+        ),
+        ("./site:/srv", "it has more than 200 files"),
+    ] {
+        let error = translated(&[mounts]).map(drop).unwrap_err();
+        assert!(error.contains(reason), "{error}");
     }
 }

@@ -13,3 +13,4 @@ mod relative_paths;
 mod sidecars;
 mod source;
 mod volume_names;
+mod warnings;

@@ -35,6 +35,7 @@ fn cluster(services: &[(&str, &str)], volumes: &[&str]) -> Deployed {
         spec
     };
     Deployed {
+        runs_only_images: false,
         services: services.iter().map(spec).collect(),
         volumes: volumes.iter().map(|name| (*name).to_owned()).collect(),
     }

@@ -52,7 +52,7 @@ pub(super) fn faults(file: &str, compose: &str, swarmlet: &str, manual: &str) ->
         }
     }
     for text in comments(file, "warning") {
-        // Notes have no prefix. An error about the same text would be no warning.
+        // Notes count too. An error about the same text would be no warning.
         let mut lines = swarmlet
             .lines()
             .filter(|line| !line.starts_with("said Error"));

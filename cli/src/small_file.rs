@@ -1,0 +1,26 @@
+//! Reads a file that a flag names. A wrong path, such as that of a disk image, must not fill the memory.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// More than any part of a stack or a service may have.
+pub(crate) const MAX_BYTES: u64 = 16 << 20;
+
+pub(crate) fn text(path: impl AsRef<Path>) -> io::Result<String> {
+    let text = String::from_utf8(bytes(File::open(path)?)?);
+    text.map_err(|_| io::Error::other("it has another encoding: save it as UTF-8"))
+}
+
+pub(crate) fn bytes(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if input.take(MAX_BYTES + 1).read_to_end(&mut content)? as u64 > MAX_BYTES {
+        return Err(too_large());
+    }
+    Ok(content)
+}
+
+pub(crate) fn too_large() -> io::Error {
+    let text = format!("it is larger than {} MiB", MAX_BYTES >> 20);
+    io::Error::new(io::ErrorKind::FileTooLarge, text)
+}

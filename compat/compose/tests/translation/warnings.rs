@@ -1,0 +1,183 @@
+//! A warning asks for an action, a note explains, and a harmless key gets neither.
+
+use std::io;
+
+use swarmlet_compose::{Deployed, Found, Source, Stack, stack_in};
+
+const DOCKERFILE: &str =
+    "FROM a AS tools\nCOPY . /src\nFROM b\nWORKDIR /var/www\nCOPY site html/\n";
+
+/// Translates a file whose line 3 has a service with these keys.
+fn translated(deployed: &Deployed, keys: &str) -> Result<Stack, String> {
+    let text =
+        format!("version: '3'\nservices:\n  a: {{{keys}}}\n  b: {{image: i}}\nvolumes: {{v: }}");
+    let source = Source {
+        directory: "/s".into(),
+        ..Source::default()
+    };
+    let stack = stack_in(deployed, &source, &|path| match path.to_str().unwrap() {
+        "/s/compose.yaml" => Ok(text.clone().into_bytes().into()),
+        "/s/.env" => Ok(b"EMPTY=\nROOT=/usr".to_vec().into()),
+        "/s/Dockerfile" => Ok(DOCKERFILE.as_bytes().to_vec().into()),
+        "/s/src" => Ok(Found::from(vec!["a.conf".to_owned()])),
+        "/s/src/a.conf" | "/s/a.db" => Ok(vec![1].into()),
+        _ => Err(io::ErrorKind::NotFound.into()),
+    });
+    stack.map_err(|errors| errors.to_string())
+}
+
+/// Expects one message for each part.
+#[track_caller]
+fn check(keys: &str, warnings: &[&str], notes: &[&str]) {
+    let stack = translated(&Deployed::default(), keys).unwrap();
+    for (found, parts) in [(stack.warnings, warnings), (stack.notes, notes)] {
+        assert_eq!(found.len(), parts.len(), "{found:?}");
+        for (found, part) in found.iter().zip(parts) {
+            assert!(found.to_string().contains(part), "{found}");
+        }
+    }
+}
+
+#[test]
+fn harmless_keys_get_no_warning() {
+    check(
+        "image: i, expose: [80], container_name: c, pull_policy: always, links: [b]",
+        &[],
+        &[],
+    );
+    check(
+        "image: i, volumes: ['/etc/passwd:/p:ro', 'v:/v:cached', /data]",
+        &[],
+        &[],
+    );
+    check(
+        "image: i, volumes: [v:/a:z, v:/b:z, v:/c:z, v:/d:z, v:/e:z]",
+        &[],
+        &["[2] and 2 more: SELinux"],
+    );
+}
+
+#[test]
+fn a_path_gets_one_line() {
+    let keys = |mount| format!("image: i, volumes: ['{mount}']");
+    check(&keys("./src:/src"), &[": ./src travels"], &[]);
+    check(
+        &keys("./no.conf:/a.conf"),
+        &[": ./no.conf does not exist"],
+        &[],
+    );
+    check(&keys("./a.db:/a.db"), &["Add :rw"], &[]);
+    check(&keys("./src/a.conf:/a.conf"), &[], &["Add :rw"]);
+}
+
+#[test]
+fn empty_variables_are_named_once_and_with_their_effects() {
+    check(
+        "image: i, command: [$B, $A, $B]",
+        &["variables A, B are not set"],
+        &[],
+    );
+    check(
+        "image: i, command: [$2y$05$abc]",
+        &["loses $abc, because no such variable is set: write $$"],
+        &[],
+    );
+    for (mount, part) in [
+        ("'$EMPTY:/data'", "its own volume s_a.data.SLOT"),
+        (
+            "{type: volume, source: $EMPTY, target: /d}",
+            "the source is empty",
+        ),
+        ("'${EMPTY}/etc:/data'", "the host's /etc is mounted"),
+    ] {
+        check(&format!("image: i, volumes: [{mount}]"), &[part], &[]);
+    }
+    check(
+        "image: $ROOT/bin/a, volumes: ['${EMPTY:-}/etc:/e']",
+        &[],
+        &[],
+    );
+}
+
+#[test]
+fn an_image_without_its_registry_is_refused_only_where_it_cannot_run() {
+    check("image: $EMPTY/shop", &["/shop is a path"], &[]);
+    let mut engines = Deployed {
+        runs_only_images: true,
+        ..Deployed::default()
+    };
+    let error = translated(&engines, "image: $REG/shop").unwrap_err();
+    assert!(
+        error.starts_with("compose.yaml:3: services.a.image: /shop is"),
+        "{error}"
+    );
+    assert!(error.contains("variable REG is not set"), "{error}");
+    let stopped = translated(&engines, "image: $REG/shop, scale: 0").unwrap();
+    engines
+        .services
+        .extend(stopped.services.into_iter().map(|it| it.spec));
+    translated(&engines, "image: $REG/shop").unwrap();
+}
+
+#[test]
+fn a_volume_over_the_result_of_a_build_gets_a_warning() {
+    let modules = "volumes: ['./src:/app:ro', /app/node_modules]";
+    check(
+        &format!("build: ., {modules}"),
+        &["this mount and that of ./src"],
+        &["travels"],
+    );
+    check(&format!("image: i, {modules}"), &[], &["travels"]);
+    check(
+        "build: ., volumes: [v:/var/www/html]",
+        &["hides later builds"],
+        &[],
+    );
+    check(
+        "build: {target: tools}, volumes: [v:/src]",
+        &["hides later builds"],
+        &[],
+    );
+    check(
+        "build: ., volumes: [v:/src, v:/var/www/html/uploads, v:/static:nocopy]",
+        &[],
+        &[],
+    );
+}
+
+#[test]
+fn errors_have_advice_that_fits_the_key() {
+    let fixed = |keys| format!("networks: {{default: {{ipv4_address: 10.5.0.2}}}}, {keys}");
+    for (keys, part) in [
+        (fixed("dns: [10.5.0.2]"), "publish 53:53/udp"),
+        (fixed("extra_hosts: ['x:10.5.0.2']"), "aliases of a"),
+        (fixed("environment: [A=10.5.0.2]"), "takes only addresses"),
+        (
+            "volumes: ['v-{{.Task.Slot}}:/v']".to_owned(),
+            "KEY: {name: \"v-{{.Task.Slot}}\"}",
+        ),
+        (
+            format!("environment: [A={}]", "x".repeat(1 << 20)),
+            ":3: services.a.environment: the service has 1025 KiB",
+        ),
+    ] {
+        let error = translated(&Deployed::default(), &format!("image: i, {keys}"))
+            .map(drop)
+            .unwrap_err();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
+fn two_writers_are_reported_at_their_key() {
+    for key in ["update_config", "rollback_config"] {
+        let keys = format!("image: i, volumes: [v:/v], deploy: {{{key}: {{order: start-first}}}}");
+        check(
+            &keys,
+            &[&format!(
+                "compose.yaml:3: services.a.deploy.{key}.order: during"
+            )],
+            &[],
+        );
+    }
+}
