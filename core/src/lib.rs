@@ -62,7 +62,7 @@ pub use rollout::{admission, defaults, deployment, difference, edit, plan, relea
 pub use round::next_deadline;
 use tasks::removal;
 pub use tasks::{
-    autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy, scheduler,
-    triggers,
+    assignment, autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy,
+    scheduler, triggers,
 };
 pub use traffic::{certificates, endpoints, networks, private_ports, redirects};

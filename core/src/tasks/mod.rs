@@ -1,5 +1,6 @@
 //! Which tasks exist, where they run, and when they stop.
 
+pub mod assignment;
 pub mod autoscale;
 pub mod check;
 pub mod drain;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarmlet_core::assignment;
 use swarmlet_core::model::{
     ContainerSpec, Delivered, Draining, FileId, NodeId, RestartHistory, Task, TaskId, TaskState,
 };
@@ -48,7 +49,7 @@ impl Sent {
             .map(|task| (task.id.clone(), Key::of(task)))
             .collect();
         self.files = needed(state, node);
-        let (update, specs) = pack_tasks(assigned(state, node));
+        let (update, specs) = packed(state, assigned(state, node));
         v1::Assignments {
             version: state.version().0,
             complete: true,
@@ -98,7 +99,7 @@ impl Sent {
                     Change::Remove(id) => message.remove.push(id),
                 }
             }
-            (message.update, message.specs) = pack_tasks(update);
+            (message.update, message.specs) = packed(state, update);
             messages.push(message);
         }
         let unused = self.files.difference(&needed);
@@ -118,6 +119,13 @@ impl Sent {
 enum Change<'a> {
     Update(&'a Task),
     Remove(String),
+}
+
+fn packed<'a>(
+    state: &State,
+    tasks: impl IntoIterator<Item = &'a Task>,
+) -> (Vec<v1::Task>, Vec<v1::TaskSpec>) {
+    pack_tasks(assignment::for_node(state, tasks).iter().map(AsRef::as_ref))
 }
 
 fn assigned<'a>(state: &'a State, node: &NodeId) -> impl Iterator<Item = &'a Task> {
