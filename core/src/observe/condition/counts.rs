@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::Seen;
-use crate::model::{Service, ServiceMode, Task, TaskState};
+use crate::model::{JobOutcome, Service, ServiceMode, Task, TaskState};
 use crate::restart_policy::is_over;
 
 /// The running and the desired tasks of a service, and those that have completed.
@@ -23,8 +23,15 @@ pub struct Counts {
 impl Counts {
     pub(super) fn of(seen: &Seen<'_>) -> Self {
         let (mut running, mut open, mut done) = (0, BTreeSet::new(), BTreeSet::new());
+        // A change of a job with triggers starts no run, so its latest run still counts.
+        let mut runs = seen.service.runs.history.iter();
+        let latest = runs.rfind(|run| run.outcome != JobOutcome::Missed);
+        let latest = latest.filter(|_| seen.service.spec.is_triggered());
         for task in &seen.tasks {
-            if has_completed(seen.service, task) {
+            let is_of_latest = latest.is_some_and(|run| run.version == task.spec_version);
+            if has_completed(seen.service, task)
+                || (is_of_latest && task.status.state == TaskState::Complete)
+            {
                 done.insert(task.slot);
             } else if task.desired <= TaskState::Running {
                 let runs = task.status.state == TaskState::Running;
@@ -73,7 +80,7 @@ impl fmt::Display for Counts {
         write!(f, "{}/{}", self.running, self.wanted)?;
         if self.is_job || self.completed > 0 {
             // A paused job wants no task, and still has the one of its last run.
-            let completed = if self.is_zero() { 0 } else { self.completed };
+            let completed = self.completed.min(self.total);
             write!(f, " ({completed}/{} completed)", self.total)?;
         }
         Ok(())

@@ -159,6 +159,13 @@ fn a_crash_loop_lasts_until_a_task_is_stable() {
     );
     restart(&mut world);
     check(&world, "1/1 crash-loop…");
+    // A deployment succeeds at this time.
+    world.pass(Duration::from_secs(15));
+    check(&world, "1/1 running…");
+    end(&mut world, TaskState::Failed);
+    restart(&mut world);
+    world.pass(Duration::from_secs(15));
+    check(&world, "1/1 crash-loop…");
     world.pass(Duration::from_secs(60));
     check(&world, "1/1 running");
 }

@@ -6,7 +6,8 @@ use super::counts::has_completed;
 use super::{Seen, Word};
 use crate::model::{Task, TaskState};
 use crate::restart_policy::is_over;
-use crate::rules::{STABLE_RUN, was_stable};
+use crate::rules::STABLE_RUN;
+use crate::verdict::recovery_run;
 
 /// A single end may be an accident.
 const LOOP_FAILURES: u32 = 2;
@@ -62,7 +63,10 @@ fn of_live(seen: &Seen<'_>, task: &Task, slot: &[&Task]) -> Option<(Word, String
     let has_recovered = match failures {
         0 => true,
         1..LOOP_FAILURES => state == TaskState::Running,
-        LOOP_FAILURES.. => was_stable(&task.status, seen.now),
+        LOOP_FAILURES.. => {
+            let run = recovery_run(seen.service.update_config().monitor(), failures);
+            state == TaskState::Running && seen.now.since(task.status.at) >= run
+        }
     };
     let ended = slot
         .iter()

@@ -8,6 +8,7 @@ use crate::events::{Event, Kind};
 use crate::model::{
     Availability, Deployment, Incident, Node, NodeState, ProblemKind, Service, Timestamp,
 };
+use crate::rules::was_stable;
 use crate::state::State;
 use crate::{certificates, liveness};
 
@@ -146,6 +147,11 @@ fn service(state: &State, service: &Service, now: Timestamp) -> Option<Trouble> 
     let found = condition::of(service, tasks(), state.nodes(), now);
     let (name, detail) = (&service.spec.name, found.detail.unwrap_or_default());
     let is_repeated = || tasks().any(|task| task.is_member() && task.restart.failures > 1);
+    // A loop whose tasks run for a while each time must stay one failure.
+    let may_continue = || {
+        let mut repeated = tasks().filter(|task| task.is_member() && task.restart.failures > 1);
+        repeated.any(|task| task.is_live() && !was_stable(&task.status, now))
+    };
     let (kind, occurrence, what) = match found.word {
         Word::Failed if service.spec.is_triggered() => return None,
         Word::Failed => (
@@ -154,6 +160,7 @@ fn service(state: &State, service: &Service, now: Timestamp) -> Option<Trouble> 
             "failed, and is not restarted",
         ),
         Word::CrashLoop => (CRASH_LOOP, LASTING.to_owned(), "is in a crash loop"),
+        Word::Running if may_continue() => (CRASH_LOOP, LASTING.to_owned(), "was in a crash loop"),
         Word::Rejected if is_repeated() => (CRASH_LOOP, LASTING.to_owned(), "cannot start"),
         _ => return None,
     };

@@ -55,6 +55,14 @@ pub const PATIENCE: Duration = Duration::from_secs(10);
 /// The first start of a task may fail because another service was not ready yet.
 const MAX_FAILURES: u32 = 3;
 
+/// How long a task must run until its slot has recovered from failures. These may have come later than `monitor`.
+pub(crate) fn recovery_run(monitor: Duration, failures: u32) -> Duration {
+    match failures {
+        ..MAX_FAILURES => (monitor * 3).min(STABLE_RUN),
+        _ => STABLE_RUN,
+    }
+}
+
 /// How long a further task is watched if others of its specification have already proved it.
 const GLANCE: Duration = Duration::from_secs(1);
 
@@ -376,9 +384,7 @@ impl Case<'_> {
         let first_run = self.first_run(&running, may_be_job);
         let watch = |task: &Task| match task.restart.failures {
             0 => first_run,
-            // The slot has failed before, perhaps later than `monitor`.
-            1..MAX_FAILURES => (self.monitor() * 3).min(STABLE_RUN).max(first_run),
-            _ => STABLE_RUN.max(first_run),
+            failures => recovery_run(self.monitor(), failures).max(first_run),
         };
         let young = running.iter().map(|task| (task, watch(task)));
         let young = young.filter(|(task, watch)| self.now.since(task.status.at) < *watch);

@@ -91,6 +91,22 @@ fn request(world: &mut World) {
 }
 
 #[test]
+fn a_changed_job_shows_the_count_of_its_latest_run() {
+    let counts = |world: &World| {
+        let found = condition::of(stored(world), world.state.tasks(), [], world.now);
+        found.counts.to_string()
+    };
+    let mut world = hourly(|_| {});
+    at(&mut world, 60);
+    end(&mut world, TaskState::Complete);
+    world.update(1, |spec| spec.task.containers[0].args = vec!["x".into()]);
+    at(&mut world, 119);
+    assert_eq!(counts(&world), "0/1 (1/1 completed)");
+    at(&mut world, 120);
+    assert_eq!(counts(&world), "1/1 (0/1 completed)");
+}
+
+#[test]
 fn a_job_runs_at_its_due_times_and_not_when_it_is_deployed() {
     let mut world = hourly(|_| {});
     world.update(1, |spec| spec.task.containers[0].args = vec!["x".into()]);
