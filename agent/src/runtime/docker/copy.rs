@@ -12,7 +12,7 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use swarmlet_core::model::{TaskId, path_below};
 use swarmlet_proto::v1::{CopyPath, CopyUpload};
 
-use super::{Answer, CALL_DEADLINE, DockerRuntime, root_cause};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, copy_owner, root_cause};
 use crate::runtime::copy::{ContainerFiles, Download};
 use crate::runtime::{RuntimeError, Scope};
 
@@ -124,11 +124,17 @@ impl ContainerFiles for EngineFiles {
     ) -> BoxFuture<'_, Result<(), RuntimeError>> {
         async move {
             self.refuse_tmpfs(&to.directory).await?;
+            let (archive, lacks_owner) = if to.for_container_user {
+                let user = self.runtime.user_of(&self.container).await?;
+                copy_owner::set(archive, user).await
+            } else {
+                (archive, false)
+            };
             let client = self.runtime.client(UPLOAD_DEADLINE)?;
             let options = UploadToContainerOptions {
                 path: to.directory,
                 no_overwrite_dir_non_dir: Some("true".to_owned()),
-                copy_uidgid: Some(to.for_container_user.to_string()),
+                copy_uidgid: Some(lacks_owner.to_string()),
             };
             let body = bollard::body_stream(archive);
             let upload = client.upload_to_container(&self.container, Some(options), body);

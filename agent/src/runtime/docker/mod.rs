@@ -9,6 +9,7 @@ mod cache;
 mod cleanup;
 mod clients;
 mod copy;
+mod copy_owner;
 mod create;
 mod creations;
 mod directories;
