@@ -1,20 +1,26 @@
 //! Reads a container's log from the engine.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 
 use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::query_parameters::{InspectContainerOptions, LogsOptions, LogsOptionsBuilder};
 use bytes::Bytes;
-use futures_util::future::{self, TryFutureExt};
+use futures_util::future::{self, FutureExt, TryFutureExt};
 use futures_util::stream::{BoxStream, StreamExt};
 use swarmlet_core::model::TaskId;
 
 use super::{CALL_DEADLINE, DockerRuntime};
-use crate::runtime::log::{LogLine, LogQuery, LogStream, until};
+use crate::runtime::log::{LogLine, LogQuery, LogStream, now_ns, until};
 use crate::runtime::{RuntimeError, Scope};
 
 const SECOND: u64 = 1_000_000_000;
+
+/// How many lines are read again at the end of a followed log. The engine loses only the last one of each stream.
+const LAST_LINES: u64 = 100;
+
+type Lines = BoxStream<'static, Result<LogLine, RuntimeError>>;
 
 /// Streams the lines of a task's container. If the log driver does not support reading, the error has the engine's
 /// own text.
@@ -23,7 +29,7 @@ pub(super) fn stream(
     scope: &Scope,
     task: &TaskId,
     query: LogQuery,
-) -> BoxStream<'static, Result<LogLine, RuntimeError>> {
+) -> Lines {
     let (scope, task) = (scope.clone(), task.clone());
     async move {
         let Some(id) = runtime.find(&scope, &task).await? else {
@@ -36,10 +42,53 @@ pub(super) fn stream(
             String::new()
         };
         let client = runtime.client(CALL_DEADLINE)?;
-        let output = client.logs(&id, Some(options(&query)));
-        Ok(lines(runtime.clone(), output.boxed(), query, details))
+        let again = query.follow.then(|| LogQuery {
+            follow: false,
+            since_ns: query.since_ns.max(now_ns()),
+            tail: Some(LAST_LINES),
+            ..query.clone()
+        });
+        let read = move |query: LogQuery| {
+            let output = client.logs(&id, Some(options(&query)));
+            lines(runtime.clone(), output.boxed(), query, details.clone())
+        };
+        let first = read(query);
+        Ok(match again {
+            Some(again) => with_rest(
+                first,
+                future::lazy(move |_| read(again)).flatten_stream().boxed(),
+            ),
+            None => first,
+        })
     }
     .try_flatten_stream()
+    .boxed()
+}
+
+/// Continues a followed log with the stored lines that it lacks. The engine stores a last line without a line feed at
+/// the container's exit, and may end the stream before that line.
+fn with_rest(followed: Lines, stored: Lines) -> Lines {
+    // For each stream, the latest time, and how many lines have it: the parts of a long line share their time.
+    let mut latest = [(0, 0_usize); 2];
+    // The container may have been removed by now.
+    let stored = stored.take_while(|line| future::ready(line.is_ok()));
+    let all = followed
+        .map(|line| (line, true))
+        .chain(stored.map(|line| (line, false)));
+    all.filter_map(move |(line, is_followed)| {
+        let is_new = line.as_ref().map_or(true, |line| {
+            let (at_ns, count) = &mut latest[usize::from(line.stream == LogStream::Stderr)];
+            match (line.at_ns.cmp(at_ns), is_followed) {
+                (Ordering::Less, _) => {}
+                (Ordering::Greater, true) => (*at_ns, *count) = (line.at_ns, 1),
+                (Ordering::Equal, true) => *count += 1,
+                (Ordering::Equal, false) if *count > 0 => *count -= 1,
+                (_, false) => return true,
+            }
+            is_followed
+        });
+        future::ready(is_new.then_some(line))
+    })
     .boxed()
 }
 
@@ -66,7 +115,7 @@ fn lines(
     output: BoxStream<'static, Result<LogOutput, Error>>,
     query: LogQuery,
     details: String,
-) -> BoxStream<'static, Result<LogLine, RuntimeError>> {
+) -> Lines {
     let over = query.until_ns.filter(|_| query.follow).map(until);
     let read = output.filter_map(move |output| {
         let line = match output {
@@ -181,6 +230,33 @@ mod tests {
         pairs
             .map(|(a, b)| ((*a).to_owned(), (*b).to_owned()))
             .collect()
+    }
+
+    #[tokio::test]
+    async fn a_followed_log_has_each_line_once_wherever_the_engine_ends_it() {
+        use LogStream::{Stderr, Stdout};
+        let log = [
+            (1, Stdout, "a"),
+            (3, Stdout, "b"),
+            (3, Stdout, "c"),
+            (2, Stderr, "d"),
+            (4, Stdout, "e"),
+        ];
+        let log = log.map(|(at_ns, stream, text)| {
+            Ok(LogLine {
+                at_ns,
+                stream,
+                data: text.into(),
+                details: String::new(),
+            })
+        });
+        let lines = |lines: Vec<_>| futures_util::stream::iter(lines).boxed();
+        for end in 0..=log.len() {
+            let mut stored = log.to_vec();
+            stored.push(Err(RuntimeError::Refused("removed".to_owned())));
+            let all = with_rest(lines(log[..end].to_vec()), lines(stored));
+            assert_eq!(all.collect::<Vec<_>>().await, log, "{end}");
+        }
     }
 
     #[test]
