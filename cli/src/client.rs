@@ -30,6 +30,8 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use crate::waiting::{self, Wait};
+
 /// Deadline for requests to the cluster. A leader is elected within 2 s, and managers give up
 /// a write without a quorum after 2 s, so a longer wait would not help.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(15);
@@ -354,6 +356,8 @@ pub(crate) async fn call_within<T>(
     deadline: Duration,
     request: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, ClientError> {
+    let _wait =
+        (!waiting::is_explained()).then(|| Wait::at_most(deadline, "an answer of the daemon"));
     match tokio::time::timeout(deadline, request).await {
         Ok(Ok(response)) => {
             note_stale(response.metadata());
@@ -375,11 +379,15 @@ pub(crate) async fn repeat<T>(
     request: impl AsyncFn() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
     let end = tokio::time::Instant::now() + REPEAT_FOR;
+    let wait = Wait::at_most(REPEAT_FOR, "an answer of the cluster");
     loop {
         match request().await {
             Err(
-                ClientError::Unavailable(_) | ClientError::Broken(_) | ClientError::Deadline(_),
+                error @ (ClientError::Unavailable(_)
+                | ClientError::Broken(_)
+                | ClientError::Deadline(_)),
             ) if tokio::time::Instant::now() < end => {
+                wait.is_for(format!("the cluster: {error}"));
                 tokio::time::sleep(REPEAT_PAUSE).await;
             }
             result => return result,

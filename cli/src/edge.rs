@@ -21,7 +21,7 @@ use crate::commands::stack::name::Prefer;
 use crate::progress::Failed;
 use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;
-use crate::{commands, output, top};
+use crate::{commands, output, top, waiting};
 
 /// Exit code of a failed dry run, which cannot tell whether anything would change.
 const FAILED_DRY_RUN: u8 = 255;
@@ -37,6 +37,10 @@ pub(crate) fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     };
+    // `top` owns the screen.
+    if cli.global.is_quiet || matches!(cli.command, Command::Top(_)) {
+        waiting::be_quiet();
+    }
     match run(cli) {
         Ok(code) => {
             warn_of_stale();
@@ -78,6 +82,8 @@ pub(crate) fn parse(
         matches => matches?,
     };
     let mut cli = Cli::from_arg_matches(&matches)?;
+    let mut levels = std::iter::successors(Some(&matches), |level| Some(level.subcommand()?.1));
+    cli.global.is_quiet = levels.any(|level| matches!(level.try_get_one("quiet"), Ok(Some(&true))));
     cli.global.socket_from = match matches.value_source("socket") {
         Some(ValueSource::CommandLine) => SocketFrom::Flag,
         Some(ValueSource::EnvVariable) => SocketFrom::Variable,
@@ -143,7 +149,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Info(args) => one_thread()?
             .block_on(async { commands::cluster::info(&args, &target.connect().await?).await })?,
         Command::Events(args) => {
-            one_thread()?.block_on(commands::events::run(&args, &target))?;
+            one_thread()?.block_on(commands::events::run(args, &target))?;
         }
         Command::Top(args) => one_thread()?.block_on(top::run(&args, &target))?,
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),

@@ -13,6 +13,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::client::{ClientError, call, status_error};
 use crate::remote::Target;
+use crate::waiting::Wait;
 
 /// How long to try to connect again. A daemon restarts within seconds, even if its log is long.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -75,6 +76,7 @@ impl EventStream {
     }
 
     async fn reconnect(&mut self, mut error: Status) -> Result<(), Ended> {
+        let _wait = Wait::at_most(PATIENCE, "a new connection to the daemon");
         let end = Instant::now() + PATIENCE;
         while is_passing(&error) && Instant::now() < end {
             let attempt = match self.target.connect().await {

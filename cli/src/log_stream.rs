@@ -13,6 +13,7 @@ use tonic::Streaming;
 
 use crate::client::{Client, ClientError, call, status_error};
 use crate::output::{LogLines, LogStyle, Out, plain};
+use crate::waiting::Wait;
 
 /// Maximum time without data from the daemon while logs are read to their end. The daemon gives
 /// up silent nodes long before that.
@@ -76,7 +77,9 @@ pub(crate) async fn copy(
     mut write: impl FnMut(Out, &[u8]) -> io::Result<()>,
 ) -> Result<()> {
     let copied = loop {
+        let wait = silence.map(|limit| Wait::at_most(limit, "the rest of the log"));
         let next = tokio::time::timeout(silence.unwrap_or(Duration::MAX), stream.message()).await;
+        drop(wait);
         let message = match next {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => break Ok(()),

@@ -36,6 +36,7 @@ mod terminal;
 mod top;
 mod values;
 mod version;
+mod waiting;
 
 use std::process::ExitCode;
 

@@ -9,9 +9,10 @@ macro_rules! eprintln {
     () => {
         ::std::eprintln!()
     };
-    ($($message:tt)+) => {
+    ($($message:tt)+) => {{
+        $crate::waiting::note_output();
         ::std::eprintln!("{}", ::swarmlet_core::model::printable(&format!($($message)+)))
-    };
+    }};
 }
 
 /// Prints a table or a prompt. Newlines stay, as in [`lines`].

@@ -1,4 +1,4 @@
-//! The user's terminal, while a command on another machine uses it.
+//! The user's terminal and standard input: raw mode for a command on another machine, and questions.
 
 use std::io::{self, IsTerminal};
 
@@ -74,4 +74,29 @@ pub(crate) fn size() -> v1::TerminalSize {
 /// Whether standard input is a terminal.
 pub(crate) fn is_input() -> bool {
     io::stdin().is_terminal()
+}
+
+/// Whether a pipe or a file at standard input has data now. Reads nothing.
+pub(crate) fn has_piped_input() -> bool {
+    !is_input() && rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|bytes| bytes > 0)
+}
+
+/// Asks for a yes. The end of the input means no.
+pub(crate) fn confirmed() -> io::Result<bool> {
+    eprint!("Type yes to continue (--yes answers in advance): ");
+    let mut answer = String::new();
+    if io::stdin().read_line(&mut answer)? == 0 {
+        eprintln!();
+    }
+    Ok(answer.trim() == "yes")
+}
+
+/// Says what will happen, and asks a user at a terminal. Scripts continue without a question.
+pub(crate) async fn allows(what: &str) -> io::Result<bool> {
+    if !is_input() || !io::stderr().is_terminal() {
+        return Ok(true);
+    }
+    eprintln!("{what}");
+    // The connection must answer pings meanwhile.
+    tokio::task::spawn_blocking(confirmed).await?
 }

@@ -2,6 +2,8 @@
 
 use clap::Args;
 
+use super::ProjectFlags;
+
 /// `swarmlet cp`.
 #[derive(Debug, Args)]
 pub(crate) struct CpArgs {
@@ -21,4 +23,6 @@ pub(crate) struct CpArgs {
     /// A local path, SERVICE:PATH, TASK:PATH, or - for a tar archive on standard output
     #[arg(value_name = "DESTINATION")]
     pub(crate) destination: String,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Filter, Format};
+use super::{Filter, Format, ProjectFlags};
 use crate::values::{Since, since};
 
 /// `swarmlet events`.
@@ -24,4 +24,6 @@ pub(crate) struct EventsArgs {
     /// Print as table (readable lines) or json
     #[arg(long, value_enum, default_value = "table")]
     pub(crate) format: Format,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }

@@ -2,15 +2,26 @@
 
 use clap::Args;
 
+use super::ProjectFlags;
+
 /// `swarmlet exec`.
 #[derive(Debug, Args)]
 pub(crate) struct ExecArgs {
     /// Pass standard input on to the command
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) interactive: bool,
     /// Run the command in a terminal
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) tty: bool,
+    /// Run the command without a terminal, which is the default
+    #[arg(
+        short = 'T',
+        long,
+        alias = "no-TTY",
+        overrides_with = "tty",
+        help_heading = "Input and terminal"
+    )]
+    no_tty: bool,
     /// User of the command: NAME or UID, optionally with :GROUP [default: that of the container]
     #[arg(short, long, value_name = "USER")]
     pub(crate) user: Option<String>,
@@ -30,4 +41,6 @@ pub(crate) struct ExecArgs {
     /// Command to run, with its arguments
     #[arg(required = true, trailing_var_arg = true, value_names = ["COMMAND", "ARG"], num_args = 1..)]
     pub(crate) command: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }

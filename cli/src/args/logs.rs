@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::Format;
+use super::{Format, ProjectFlags};
 use crate::values::{Tail, moment, tail};
 
 /// Commands on tasks.
@@ -20,6 +20,8 @@ pub(crate) struct ServiceLogsArgs {
     /// Id, id prefix or name of a service or task
     #[arg(value_name = "SERVICE|TASK")]
     pub(crate) target: String,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `stack logs`.
@@ -27,15 +29,14 @@ pub(crate) struct ServiceLogsArgs {
 pub(crate) struct StackLogsArgs {
     #[command(flatten)]
     pub(crate) flags: LogFlags,
-    /// Name of the stack, in place of STACK
-    #[arg(short = 'p', long, value_name = "NAME", help_heading = "Selection")]
-    pub(crate) project_name: Option<String>,
     /// Name of the stack [default: that of the Compose file in this directory]
     #[arg(value_name = "STACK")]
     pub(crate) name: Option<String>,
     /// Services to show, by their names in the Compose file or in the cluster [default: all]
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `task logs`.
@@ -46,6 +47,8 @@ pub(crate) struct TaskLogsArgs {
     /// Id, id prefix or name (SERVICE.SLOT.ID) of a task
     #[arg(value_name = "TASK")]
     pub(crate) target: String,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// Selection and format of the lines.

@@ -77,8 +77,8 @@ pub(crate) use service::{
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{
-    ComposeFlags, StackCommand, StackDeployArgs, StackHistoryArgs, StackLsArgs, StackPsArgs,
-    StackRmArgs, StackRollbackArgs, StackServicesArgs,
+    ComposeFlags, ProjectFlags, StackCommand, StackDeployArgs, StackHistoryArgs, StackLsArgs,
+    StackPsArgs, StackRmArgs, StackRollbackArgs, StackServicesArgs,
 };
 pub(crate) use top::TopArgs;
 pub(crate) use update::{ServiceRollbackArgs, ServiceUpdateArgs};
@@ -143,6 +143,9 @@ pub(crate) struct Global {
     /// Not an argument: how the socket was chosen.
     #[arg(skip)]
     pub(crate) socket_from: SocketFrom,
+    /// Not an argument: whether the command has `--quiet`.
+    #[arg(skip)]
+    pub(crate) is_quiet: bool,
 }
 
 impl Global {

@@ -82,6 +82,9 @@ pub(crate) struct NodeUpdateArgs {
     /// Remove a label of the node
     #[arg(long, value_name = "KEY")]
     pub(crate) label_rm: Vec<String>,
+    /// Do not ask before a drain stops a task with a volume; only a user at a terminal is asked
+    #[arg(short, long, help_heading = "Drain")]
+    pub(crate) yes: bool,
     /// Id, id prefix, host name or "self"
     #[arg(value_name = "NODE")]
     pub(crate) node: String,

@@ -2,15 +2,29 @@
 
 use clap::Args;
 
+use super::ProjectFlags;
+
 /// `swarmlet run`.
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
     /// Pass standard input on to the command
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) interactive: bool,
     /// Run the command in a terminal
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Input and terminal")]
     pub(crate) tty: bool,
+    /// Run the command without a terminal, which is the default
+    #[arg(
+        short = 'T',
+        long,
+        alias = "no-TTY",
+        overrides_with = "tty",
+        help_heading = "Input and terminal"
+    )]
+    no_tty: bool,
+    /// Has no effect: a one-time task is always removed
+    #[arg(long)]
+    rm: bool,
     /// User of the command: NAME or UID, optionally with :GROUP [default: that of the service]
     #[arg(short, long, value_name = "USER")]
     pub(crate) user: Option<String>,
@@ -29,4 +43,6 @@ pub(crate) struct RunArgs {
     /// Command to run, with its arguments [default: that of the service]
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }

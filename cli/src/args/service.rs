@@ -9,8 +9,8 @@ use swarmlet_core::model::{
 };
 
 use super::{
-    DryRunFlags, Filter, InspectFlags, ListFlags, NewEngineFlags, ServiceFlags, ServiceLogsArgs,
-    ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags,
+    DryRunFlags, Filter, InspectFlags, ListFlags, NewEngineFlags, ProjectFlags, ServiceFlags,
+    ServiceLogsArgs, ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags,
 };
 use crate::values::{
     attachment, file_reference, generic_resource, key_value, mount, platform, port,
@@ -153,6 +153,8 @@ pub(crate) struct ServicePsArgs {
     /// Id, id prefix or name
     #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `service runs`.
@@ -163,6 +165,8 @@ pub(crate) struct ServiceRunsArgs {
     /// Id, id prefix or name
     #[arg(value_name = "SERVICE")]
     pub(crate) service: String,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `service inspect`.
@@ -176,6 +180,8 @@ pub(crate) struct ServiceInspectArgs {
     /// Id, id prefix or name
     #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `service scale`.
@@ -188,6 +194,8 @@ pub(crate) struct ScaleArgs {
     /// Services, each with its new number of tasks
     #[arg(required = true, value_name = "SERVICE=REPLICAS", value_parser = scale)]
     pub(crate) services: Vec<(String, u32)>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 fn scale(text: &str) -> Result<(String, u32), String> {
@@ -210,6 +218,8 @@ pub(crate) struct RebalanceArgs {
     /// Id, beginning of an id, or name [default: all services]
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `service promote`.
@@ -220,6 +230,8 @@ pub(crate) struct PromoteArgs {
     /// Id, beginning of an id, or name
     #[arg(value_name = "SERVICE")]
     pub(crate) service: String,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }
 
 /// `service rm`.
@@ -228,4 +240,6 @@ pub(crate) struct ServiceRmArgs {
     /// Id, id prefix or name
     #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }

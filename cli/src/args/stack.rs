@@ -26,7 +26,7 @@ pub(crate) enum StackCommand {
     /// Show the logs of a stack, sorted by time
     Logs(StackLogsArgs),
     /// Run a command in a service of the Compose file in this directory
-    Exec(StackExecArgs),
+    Exec(ExecArgs),
     /// List the deployments of a stack, with their results
     History(StackHistoryArgs),
     /// Promote the canaries and blue-green updates of a stack
@@ -75,31 +75,40 @@ pub(crate) struct ComposeFlags {
     pub(crate) name: Option<String>,
 }
 
+/// Chooses another stack than that of the Compose file in this directory.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ProjectFlags {
+    /// Name of the stack [default: that of the Compose file in this directory]
+    #[arg(short = 'p', long, value_name = "NAME", help_heading = "Stack")]
+    pub(crate) project_name: Option<String>,
+    /// File with the variables that name the stack, in place of .env; containers do not get them
+    #[arg(long, value_name = "PATH", help_heading = "Stack")]
+    pub(crate) env_file: Vec<PathBuf>,
+}
+
+impl ProjectFlags {
+    pub(crate) fn is_given(&self) -> bool {
+        self.project_name.is_some() || !self.env_file.is_empty()
+    }
+}
+
 /// The stack of a command that reads no Compose file.
 #[derive(Debug, Args)]
 pub(crate) struct StackName {
-    /// Name of the stack, in place of STACK
-    #[arg(short = 'p', long, value_name = "NAME", conflicts_with = "name")]
-    project_name: Option<String>,
+    #[command(flatten)]
+    project: ProjectFlags,
     /// Name of the stack [default: that of the Compose file in this directory]
-    #[arg(value_name = "STACK")]
+    #[arg(value_name = "STACK", conflicts_with = "project_name")]
     name: Option<String>,
 }
 
 impl StackName {
-    pub(crate) fn given(self) -> Option<String> {
-        self.name.or(self.project_name)
+    pub(crate) fn given(self) -> ProjectFlags {
+        ProjectFlags {
+            project_name: self.name.or(self.project.project_name),
+            ..self.project
+        }
     }
-}
-
-/// `stack exec`.
-#[derive(Debug, Args)]
-pub(crate) struct StackExecArgs {
-    /// Name of the stack [default: that of the Compose file in this directory]
-    #[arg(short = 'p', long, value_name = "NAME", help_heading = "Stack")]
-    pub(crate) project_name: Option<String>,
-    #[command(flatten)]
-    pub(crate) exec: ExecArgs,
 }
 
 /// `stack deploy`.
@@ -193,6 +202,9 @@ pub(crate) struct StackRollbackArgs {
 /// `stack rm`.
 #[derive(Debug, Args)]
 pub(crate) struct StackRmArgs {
+    /// Do not ask; only a user at a terminal is asked
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     /// Names of the stacks
     #[arg(required = true, value_name = "STACK")]
     pub(crate) names: Vec<String>,

@@ -28,7 +28,9 @@ const TOPICS: [(Topic, &[&str]); 11] = [
         "cap", "cap-drop", "device", "dns", "dns-option", "dns-search", "gpus", "group", "host", "security-opt",
         "sysctl", "ulimit",
     ]),
-    (Topic::Command, &["with-registry-auth", "no-resolve-image", "dry-run", "format", "detach", "quiet", "wait-timeout"]),
+    (Topic::Command, &[
+        "project-name", "with-registry-auth", "no-resolve-image", "dry-run", "format", "detach", "quiet", "wait-timeout",
+    ]),
 ];
 
 /// The flags that `-h` shows.

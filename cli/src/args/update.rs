@@ -5,7 +5,7 @@ use swarmlet_core::model::{
     Attachment, Constraint, FileReference, Mount, Platform, PortSpec, Preference,
 };
 
-use super::{DryRunFlags, EngineEditFlags, ServiceFlags, WaitFlags};
+use super::{DryRunFlags, EngineEditFlags, ProjectFlags, ServiceFlags, WaitFlags};
 use crate::values::{
     attachment, file_reference, generic_resource, key_value, mount, platform, port,
 };
@@ -110,6 +110,8 @@ pub(crate) struct ServiceUpdateArgs {
     #[command(flatten)]
     pub(crate) engine: EngineEditFlags,
     #[command(flatten)]
+    pub(crate) project: ProjectFlags,
+    #[command(flatten)]
     pub(crate) flags: ServiceFlags,
     /// Id, id prefix or name
     #[arg(value_name = "SERVICE", required_unless_present = "image_definitions")]
@@ -129,4 +131,6 @@ pub(crate) struct ServiceRollbackArgs {
     /// Id, id prefix or name
     #[arg(value_name = "SERVICE")]
     pub(crate) service: String,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
 }

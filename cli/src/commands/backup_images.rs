@@ -22,6 +22,7 @@ use tokio::task::spawn_blocking;
 
 use crate::client::{Client, call, read};
 use crate::output::{counted, print};
+use crate::waiting::Wait;
 
 /// The file with the names of the images.
 const INDEX: &str = "index";
@@ -43,6 +44,7 @@ fn directory(file: &str) -> PathBuf {
 /// # Errors
 /// An error for the user. The blobs of an earlier backup are still there then.
 pub(crate) async fn save(file: &str, client: &Client) -> Result<()> {
+    let _wait = Wait::open("the download of the cluster's images");
     let folder = Folder::new(file, client).await?;
     let shown = folder.dir.display().to_string();
     durable::private_directory(&folder.dir).with_context(|| format!("cannot create {shown}"))?;
@@ -82,6 +84,7 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
     if !directory(file).is_dir() {
         return Ok(());
     }
+    let _wait = Wait::open("the upload of the backup's images");
     let (folder, channel) = (Folder::new(file, client).await?, client.channel());
     let shown = folder.dir.display().to_string();
     let damaged = |name: &str| format!("cannot read {shown}/{name}");

@@ -12,6 +12,7 @@ use crate::args::{BackupsCommand, ClusterUpdateArgs};
 use crate::client::{Client, ClientError, call, read, repeat};
 use crate::output::{BackupRow, Style, bytes, counted, list, print};
 use crate::values::shown_duration;
+use crate::waiting::Wait;
 
 /// How often `run` asks for the result.
 const POLL: Duration = Duration::from_millis(500);
@@ -120,6 +121,7 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
     )
     .await?;
     let cluster = ClusterId::parse(&cluster.id)?;
+    let _wait = Wait::open("the backup, which continues if you interrupt this command");
     loop {
         let found = repeat(async || inspect(client).await).await?;
         let (schedule, _) =

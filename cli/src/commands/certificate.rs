@@ -12,6 +12,7 @@ use super::Failures;
 use crate::args::{AuthorityArgs, CertificateCommand, RenewArgs, WaitFlags};
 use crate::client::{Client, ClientError, call};
 use crate::output::{CertificateRow, Style, certificate_rows, list, print, urls};
+use crate::waiting::{self, Wait};
 
 /// How long to wait for orders. One takes a few seconds, and they continue without the command.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -118,7 +119,8 @@ async fn settled(
 ) -> Result<Vec<CertificateRow>> {
     let begun = Instant::now();
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-    let mut is_told = false;
+    let mut is_told = waiting::is_quiet();
+    let wait = Wait::at_most(patience, "certificates");
     loop {
         let mut rows = certificate_rows(read(client).await?);
         rows.retain(|row| names.contains(&row.name));
@@ -129,6 +131,7 @@ async fn settled(
         else {
             return Ok(rows);
         };
+        wait.is_for(format!("the certificate of {}", awaited.name));
         if !std::mem::replace(&mut is_told, true) {
             eprintln!("Waiting for the certificate of {}", awaited.name);
         }

@@ -1,7 +1,7 @@
 //! `cluster backup` and `cluster restore`. Files are read and written on this computer, and buckets by the daemon.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use super::{backup_images, backup_key};
 use crate::args::{ClusterBackupArgs, ClusterRestoreArgs};
 use crate::client::{Client, call, call_within, repeat};
 use crate::output::print;
+use crate::waiting::Wait;
 
 /// The variable with the backup key.
 pub(crate) const KEY_VARIABLE: &str = "SWARMLET_BACKUP_KEY";
@@ -37,6 +38,7 @@ pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<
         );
         request.location = args.location.to_string();
     }
+    let _wait = Wait::at_most(DEADLINE, "the backup of the cluster");
     let answer = call_within(DEADLINE, client.backups().save_cluster(request)).await?;
     let place = match &args.location {
         Location::Path(path) => {
@@ -141,6 +143,7 @@ pub(crate) async fn restore(
     client: &Client,
 ) -> Result<()> {
     let send = async |request: v1::RestoreClusterRequest| {
+        let _wait = Wait::at_most(DEADLINE, "the restore of the cluster");
         call_within(DEADLINE, client.backups().restore_cluster(request)).await
     };
     if !args.yes {
@@ -211,21 +214,15 @@ fn ask(plan: &v1::RestoreClusterResponse) -> Result<()> {
         }
     };
     let (backup, changes) = (origin(plan), listed(plan));
-    eprint!(
-        "Restoring {backup} will:\n{changes}{rest}\nType yes to continue (--yes answers in advance): "
-    );
-    io::stderr().flush()?;
-    let mut answer = String::new();
-    if io::stdin().read_line(&mut answer)? == 0 {
-        eprintln!();
-    }
-    ensure!(answer.trim() == "yes", "nothing was restored");
+    eprint!("Restoring {backup} will:\n{changes}{rest}\n");
+    ensure!(crate::terminal::confirmed()?, "nothing was restored");
     Ok(())
 }
 
 /// Waits until the leader has dealt with each volume of the backup set. It also waits for those of an earlier command.
 async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<()> {
     let list = async || call(client.backups().list_returning(v1::ListReturningRequest {})).await;
+    let _wait = Wait::open("the data of the volumes");
     let mut is_first = true;
     loop {
         let pending = repeat(&list).await?.volumes;

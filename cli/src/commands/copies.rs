@@ -13,6 +13,7 @@ use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, ClientError, call, read};
+use crate::waiting::Wait;
 
 /// Time limit for a node to remove a volume. An engine deletes the files before it answers.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(60);
@@ -56,6 +57,10 @@ fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {
 /// Waits for tasks with a volume that were told to stop: `service scale NAME=0` and `service rm` end before they have.
 pub(super) async fn await_stopping(name: &str, client: &Client) -> Result<(), ClientError> {
     let end = Instant::now() + REMOVAL_DEADLINE;
+    let _wait = Wait::at_most(
+        REMOVAL_DEADLINE,
+        format!("the tasks with volume {name} to stop"),
+    );
     let is_stopping = |task: &Task| {
         let has_it = task.node.is_some() && task.volumes().iter().any(|one| one == name);
         has_it && task.is_live() && !task.is_member()
@@ -87,6 +92,7 @@ pub(super) async fn choose(name: &str, node: &str, client: &Client) -> Result<()
 pub(super) async fn remove(name: &str, node: &str, client: &Client) -> Result<()> {
     let asked = call(client.control().remove_volume_copy(request(name, node))).await?;
     let end = Instant::now() + REMOVAL_DEADLINE;
+    let _wait = Wait::at_most(REMOVAL_DEADLINE, format!("{node} to remove volume {name}"));
     while Instant::now() < end {
         sleep(POLL).await;
         let state = state(client).await?;

@@ -4,7 +4,6 @@
 //! the other, so that the managers keep their majority.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
@@ -19,6 +18,7 @@ use crate::args::DownArgs;
 use crate::client::{Client, call};
 use crate::output::{columns, counted, print};
 use crate::remote::{Chosen, Failure, SavedCluster, SavedFile, Session, SshHost, Target, connect};
+use crate::terminal::confirmed;
 
 /// A host with swarmlet.
 struct Leaving<'a> {
@@ -214,18 +214,6 @@ async fn warn_of_data(hosts: &[Leaving<'_>], rest: &[Known], client: &Client) ->
         eprintln!("{warning}");
     }
     Ok(())
-}
-
-/// Asks the user.
-fn confirmed() -> Result<bool> {
-    eprint!("Type yes to continue (--yes answers in advance): ");
-    io::stderr().flush()?;
-    let mut answer = String::new();
-    let length = io::stdin().read_line(&mut answer)?;
-    if length == 0 {
-        eprintln!();
-    }
-    Ok(answer.trim() == "yes")
 }
 
 /// Removes hosts from a cluster that continues.

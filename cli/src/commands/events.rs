@@ -4,11 +4,12 @@ mod filter;
 
 use std::io::{self, ErrorKind, Write};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use swarmlet_core::model::{Timestamp, printable_lines};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
 
+use super::stack::name::{self, Prefer};
 use crate::args::{EventsArgs, Format};
 use crate::event_stream::EventStream;
 use crate::output::{event_json, event_line};
@@ -19,8 +20,27 @@ use crate::values::Since;
 ///
 /// # Errors
 /// An error for the user.
-pub(crate) async fn run(args: &EventsArgs, target: &Target) -> Result<()> {
+pub(crate) async fn run(mut args: EventsArgs, target: &Target) -> Result<()> {
     filter::check(&args.filter)?;
+    let named = args
+        .filter
+        .iter_mut()
+        .filter(|one| one.key == "service" || one.key == "task");
+    let names: Vec<_> = named.map(|one| &mut one.value).collect();
+    if names.is_empty() {
+        ensure!(
+            !args.project.is_given(),
+            "-p and --env-file only choose the stack of a service: add --filter service=NAME"
+        );
+    } else {
+        name::complete(
+            names,
+            &args.project,
+            Prefer::Cluster,
+            &target.connect().await?,
+        )
+        .await?;
+    }
     let begin = match args.since {
         Some(Since::Entry(index)) => Some(Begin::After(index)),
         Some(Since::Time(at)) => Some(Begin::SinceMs(at / 1_000_000)),

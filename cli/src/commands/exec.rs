@@ -39,7 +39,30 @@ pub(crate) async fn run(args: ExecArgs, client: &Client) -> Result<ExitCode> {
     };
     wiring.check()?;
     let session = Session::open(Input::Start(start(args)?), client).await?;
-    session.converse(wiring).await
+    minding_input(wiring.interactive, session.converse(wiring)).await
+}
+
+/// Runs a command, and warns if it does not get its piped input: a restore would look successful.
+pub(super) async fn minding_input(
+    interactive: bool,
+    command: impl Future<Output = Result<ExitCode>>,
+) -> Result<ExitCode> {
+    let warn = || {
+        let is_lost = !interactive && terminal::has_piped_input();
+        if is_lost {
+            eprintln!(
+                "warning: the command does not get the piped input: add -i to pass it on, or </dev/null to ignore it"
+            );
+        }
+        is_lost
+    };
+    let has_warned = warn();
+    let code = command.await?;
+    // A slow program may have written only by now.
+    if !has_warned {
+        warn();
+    }
+    Ok(code)
 }
 
 /// What a command gets from this process, besides its output.

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::logs;
 use crate::args::RunArgs;
 use crate::client::{Client, ClientError, call, repeat};
+use crate::waiting::Wait;
 
 /// Pause between two questions for the run. A user waits for its end.
 const LOOK: Duration = Duration::from_millis(200);
@@ -35,6 +36,7 @@ pub(super) async fn asked_for(args: &RunArgs, client: &Client) -> Result<Option<
         env,
         service,
         command,
+        ..
     } = args
     else {
         return Ok(None);
@@ -94,7 +96,9 @@ async fn follow(before: &Service, client: &Client) -> Result<(JobRun, Vec<Task>)
             eprintln!("{text}");
         }
     };
+    let mut wait = None;
     loop {
+        wait.get_or_insert_with(|| Wait::open(format!("a task of job {name} to start")));
         sleep(LOOK).await;
         let job = repeat(async || client.service(id).await).await?;
         let Some(run) = job.runs.history.iter().find(|run| is_new(run)).cloned() else {
@@ -117,9 +121,11 @@ async fn follow(before: &Service, client: &Client) -> Result<(JobRun, Vec<Task>)
                 if let Some(error) = task.status.error.as_ref().filter(|_| task.is_live()) {
                     tell(format!("task {} waits: {error}", task.name()));
                 }
-            } else if shown.insert(task.id.clone())
-                && let Err(error) = logs::follow_raw(&task.id, client).await
-            {
+            } else if shown.insert(task.id.clone()) {
+                wait = None;
+                let Err(error) = logs::follow_raw(&task.id, client).await else {
+                    continue;
+                };
                 // The result matters more than the output.
                 tell(format!(
                     "warning: cannot show the output of task {}: {error:#}",

@@ -15,6 +15,7 @@ use swarmlet_proto::blobs::{self, Offer, PushError, Source};
 use super::warn;
 use crate::client::Client;
 use crate::output::bytes;
+use crate::waiting::Wait;
 
 /// Gives the mounts of large paths the digests of their contents.
 ///
@@ -46,6 +47,7 @@ pub(super) async fn send(stack: &Stack, client: &Client) -> Result<()> {
             bytes: large.bytes,
         }];
         let (path, source) = (&large.path, Arc::new(Content(large.clone())));
+        let _wait = Wait::open(format!("the cluster to store {path}"));
         let sent = blobs::send(&client.channel(), &offers, source, |_| {}).await;
         let sent = sent.map_err(|error| match error {
             PushError::Source(..) => anyhow!("{path} changed while it was sent: deploy again"),

@@ -11,6 +11,7 @@ use crate::args::{Format, LbCommand, LbRestartArgs, LbStatusArgs};
 use crate::client::{Client, call, call_within};
 use crate::output::{balancers, balancers_json, print};
 use crate::remote::Target;
+use crate::waiting::Wait;
 
 /// Deadline for a new balancer to start and take over. This takes less than a second unless
 /// the machine is busy.
@@ -74,6 +75,7 @@ async fn restart(args: &LbRestartArgs, client: &Client) -> Result<()> {
         patience_ms: u64::try_from(patience).unwrap_or(u64::MAX),
     };
     let mut balancer = client.local_balancer();
+    let _wait = Wait::at_most(RESTART_DEADLINE, "the new balancer to take over");
     let answer = call_within(RESTART_DEADLINE, balancer.balancer_restart(request)).await?;
     print(&format!(
         "Balancer restarted: process {} listens, process {} finishes its connections.\n",

@@ -1,15 +1,15 @@
 //! `service logs`, `stack logs` and `task logs`: writes the lines of the tasks to stdout and stderr, and
 //! messages about missing logs to stderr.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use swarmlet_compose::NAMESPACE_LABEL;
-use swarmlet_core::model::{Service, TaskId};
+use swarmlet_core::model::TaskId;
 use swarmlet_proto::v1;
 
+use super::stack::name::{self, Prefer};
 use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskCommand, TaskLogsArgs};
 use crate::client::Client;
 use crate::log_stream::{SILENCE, copy, open};
@@ -20,7 +20,12 @@ use crate::output::{LogForm, LogLines, LogStyle, Out};
 /// # Errors
 /// An error for the user.
 pub(crate) async fn run(command: TaskCommand, client: &Client) -> Result<ExitCode> {
-    let TaskCommand::Logs(TaskLogsArgs { flags, target }) = command;
+    let TaskCommand::Logs(TaskLogsArgs {
+        flags,
+        mut target,
+        project,
+    }) = command;
+    name::complete(vec![&mut target], &project, Prefer::Cluster, client).await?;
     let wanted = of(target, v1::LogTarget::Task);
     show(&flags, wanted, client).await
 }
@@ -34,22 +39,19 @@ pub(super) async fn service(args: ServiceLogsArgs, client: &Client) -> Result<Ex
     show(&args.flags, wanted, client).await
 }
 
-/// `stack logs`, for the chosen services of a stack or for all. `services` are those that it has.
+/// `stack logs`, for the chosen services of a stack or for all.
 ///
 /// # Errors
 /// An error for the user.
 pub(super) async fn stack(
     flags: &LogFlags,
-    (stack, chosen): (&str, &[String]),
-    services: &[Service],
+    stack: &str,
+    chosen: Vec<String>,
     client: &Client,
 ) -> Result<ExitCode> {
     let label = format!("{NAMESPACE_LABEL}={stack}");
-    let chosen = chosen.iter();
     let wanted = v1::ReadLogsRequest {
-        service_names: chosen
-            .map(|given| name_in_stack(given, stack, services))
-            .collect::<Result<_>>()?,
+        service_names: chosen,
         ..of(label, v1::LogTarget::Label)
     };
     show(flags, wanted, client).await
@@ -73,23 +75,6 @@ pub(super) async fn follow_raw(task: &TaskId, client: &Client) -> Result<()> {
     });
     let mut stream = open(client, request).await?;
     copy(&mut stream, &mut lines, None, write).await
-}
-
-/// The full name of a service of a stack, which may be given as in the Compose file.
-fn name_in_stack(given: &str, stack: &str, services: &[Service]) -> Result<String> {
-    let names = || services.iter().flat_map(|one| one.spec.container_names());
-    let long = format!("{stack}_{given}");
-    let found = names()
-        .find(|name| *name == long)
-        .or_else(|| names().find(|name| *name == given));
-    found.map(str::to_owned).with_context(|| {
-        let names: BTreeSet<_> = names().collect();
-        let names: Vec<_> = names.into_iter().collect();
-        format!(
-            "stack {stack} has no service {given}: its services are {}",
-            names.join(", ")
-        )
-    })
 }
 
 fn of(target: String, kind: v1::LogTarget) -> v1::ReadLogsRequest {
@@ -142,28 +127,5 @@ fn write(out: Out, text: &[u8]) -> io::Result<()> {
             stdout.write_all(text).and_then(|()| stdout.flush())
         }
         Out::Stderr => io::stderr().write_all(text),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::output::samples::service;
-
-    #[test]
-    fn services_of_a_stack_have_two_names() {
-        let services: Vec<Service> = ["shop_db", "shop_web"]
-            .map(|name| service(1, name, 1))
-            .into();
-        let check = |given: &str, expected: Result<&str, &str>| {
-            let found = name_in_stack(given, "shop", &services).map_err(|error| error.to_string());
-            assert_eq!(found.as_deref().map_err(String::as_str), expected);
-        };
-        check("web", Ok("shop_web"));
-        check("shop_web", Ok("shop_web"));
-        check(
-            "wbe",
-            Err("stack shop has no service wbe: its services are shop_db, shop_web"),
-        );
     }
 }

@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use serde::Serialize;
-use swarmlet_core::model::{Availability, ManagerInfo, Node, NodeProblem, NodeSpec, Role};
+use swarmlet_core::model::{Availability, ManagerInfo, Node, NodeProblem, NodeSpec, Role, Task};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
@@ -18,6 +18,7 @@ use crate::args::{
 };
 use crate::client::{Client, call};
 use crate::output::{Style, list, node_rows, nodes_json, pretty_node, print};
+use crate::terminal;
 
 /// Runs a `node` command.
 ///
@@ -201,6 +202,9 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
         for warning in copies::only_on(&[node.id.as_str()], Rest::OtherNodes, client).await? {
             eprintln!("{warning}");
         }
+        if !args.yes && !args.plan.dry_run {
+            confirm_drain(&node, client).await?;
+        }
     }
     if args.plan.dry_run {
         let (node, _) = client.node(&args.node).await?;
@@ -210,6 +214,22 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
     change_node(&args.node, client, edit).await?;
     print(&format!("{}\n", args.node))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Asks before a drain stops tasks that no other node can replace.
+async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
+    let mut tasks = client.tasks("", node.id.as_str()).await?;
+    tasks.retain(|task| task.is_member() && task.is_live() && !task.volumes().is_empty());
+    let names: Vec<String> = tasks.iter().map(Task::name).collect();
+    let what = format!(
+        "The drain stops these tasks, and moves none of their volumes: {}.",
+        names.join(", ")
+    );
+    ensure!(
+        names.is_empty() || terminal::allows(&what).await?,
+        "not confirmed; nothing has changed"
+    );
+    Ok(())
 }
 
 async fn rm(args: &NodeRmArgs, client: &Client) -> Result<()> {

@@ -7,7 +7,7 @@ use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{Failures, plan};
+use super::{Failures, plan, stack};
 use crate::args::RebalanceArgs;
 use crate::client::{Client, call};
 use crate::output::print;
@@ -20,7 +20,12 @@ use crate::progress::{self, Awaited};
 pub(super) async fn rebalance(args: &RebalanceArgs, client: &Client) -> Result<ExitCode> {
     let mut names = args.services.clone();
     if names.is_empty() {
-        let all = client.services().await?;
+        let all = match args.project.is_given() {
+            true => {
+                stack::existing(client, &stack::name::given_or_local(args.project.clone())?).await?
+            }
+            false => client.services().await?,
+        };
         names.extend(all.into_iter().map(|service| service.id.to_string()));
     }
     let requests = names

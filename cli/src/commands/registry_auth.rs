@@ -6,6 +6,7 @@ use swarmlet_proto::v1;
 use swarmlet_registry as registry;
 
 use crate::args::ImageFlags;
+use crate::waiting::Wait;
 
 /// Reads the credentials for an image, to store them in its service.
 ///
@@ -14,6 +15,7 @@ use crate::args::ImageFlags;
 pub(super) async fn read(image: &str) -> Result<Option<RegistryAuth>> {
     let dir = registry::config_dir()
         .context("cannot find Docker's configuration: set DOCKER_CONFIG or HOME")?;
+    let _wait = Wait::open(format!("the credentials for {image}"));
     Ok(registry::credentials(&dir, image).await?)
 }
 
@@ -28,6 +30,7 @@ pub(super) async fn query(image: &str, flags: &ImageFlags) -> Option<v1::ImageQu
     if !flags.with_registry_auth
         && let Some(dir) = registry::config_dir()
     {
+        let _wait = Wait::open(format!("the credentials for {image}"));
         match registry::credentials(&dir, image).await {
             Ok(auth) => query.auth = auth.map(|auth| v1::RegistryAuth { header: auth.0 }),
             Err(error) => query.auth_error = error.to_string(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use swarmlet_core::model::{NodeId, OneOffCommand, Task, TaskState};
+use swarmlet_core::one_off::PLACE_WITHIN;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_input::Kind as Input;
 use swarmlet_proto::v1::exec_output::Kind as Output;
@@ -17,6 +18,7 @@ use tonic::Streaming;
 use super::exec::{Session, Wiring, variables};
 use crate::args::RunArgs;
 use crate::client::{Client, ClientError, call, repeat, status_error};
+use crate::waiting::Wait;
 
 /// Pause between two questions for the task. A user waits for each step.
 const LOOK: Duration = Duration::from_millis(100);
@@ -97,12 +99,15 @@ struct Job<'a> {
 impl Job<'_> {
     /// Attaches to the task once it has a node, and waits until its container has started.
     async fn start(&mut self) -> Result<Session> {
+        let _wait = Wait::open(format!("task {} to get its image and start", self.name));
+        let placing = Wait::at_most(PLACE_WITHIN, format!("a node for task {}", self.name));
         let task = loop {
             match self.look().await? {
                 Some(task) if task.node.is_some() => break task,
                 _ => sleep(LOOK).await,
             }
         };
+        drop(placing);
         self.node.clone_from(&task.node);
         let attach = v1::ExecAttach {
             task_id: task.id.to_string(),
@@ -177,6 +182,7 @@ impl Job<'_> {
                 sleep(LOOK).await;
             }
         };
+        let _wait = Wait::at_most(END_WAIT, format!("task {} to stop", self.name));
         if timeout(END_WAIT, ended).await.is_err() {
             let name = &self.name;
             eprintln!("warning: task {name} has not stopped yet: see `swarmlet node ps {node}`");

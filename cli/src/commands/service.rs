@@ -9,13 +9,15 @@ use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
 use super::node::warn_of_ports;
+use super::stack::name::{self, Prefer};
 use super::tasks::{Listing, filter_tasks};
 use super::{
     Failures, check_filters, create, job_runs, label_matches, logs, now, passes, plan, promote,
     rebalance, update,
 };
 use crate::args::{
-    ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs, ServiceRmArgs,
+    ProjectFlags, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs,
+    ServiceRmArgs,
 };
 use crate::client::{Client, call};
 use crate::output::{
@@ -27,7 +29,10 @@ use crate::progress::{self, Awaited};
 ///
 /// # Errors
 /// An error for the user.
-pub(crate) async fn run(command: ServiceCommand, client: &Client) -> Result<ExitCode> {
+pub(crate) async fn run(mut command: ServiceCommand, client: &Client) -> Result<ExitCode> {
+    if let Some((names, flags)) = names(&mut command).filter(|(names, _)| !names.is_empty()) {
+        name::complete(names, flags, Prefer::Cluster, client).await?;
+    }
     match command {
         ServiceCommand::Create(args) => return create::create(&args, client).await,
         ServiceCommand::Update(args) => return update::update(&args, client).await,
@@ -43,6 +48,26 @@ pub(crate) async fn run(command: ServiceCommand, client: &Client) -> Result<Exit
         ServiceCommand::Rm(args) => rm(&args, client).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The existing services that a command names.
+fn names(command: &mut ServiceCommand) -> Option<(Vec<&mut String>, &ProjectFlags)> {
+    Some(match command {
+        ServiceCommand::Create(_) | ServiceCommand::Ls(_) => return None,
+        ServiceCommand::Update(args) => (args.service.iter_mut().collect(), &args.project),
+        ServiceCommand::Promote(args) => (vec![&mut args.service], &args.project),
+        ServiceCommand::Rollback(args) => (vec![&mut args.service], &args.project),
+        ServiceCommand::Runs(args) => (vec![&mut args.service], &args.project),
+        ServiceCommand::Logs(args) => (vec![&mut args.target], &args.project),
+        ServiceCommand::Scale(args) => (
+            args.services.iter_mut().map(|(name, _)| name).collect(),
+            &args.project,
+        ),
+        ServiceCommand::Rebalance(args) => (args.services.iter_mut().collect(), &args.project),
+        ServiceCommand::Ps(args) => (args.services.iter_mut().collect(), &args.project),
+        ServiceCommand::Inspect(args) => (args.services.iter_mut().collect(), &args.project),
+        ServiceCommand::Rm(args) => (args.services.iter_mut().collect(), &args.project),
+    })
 }
 
 pub(super) async fn ls(args: &ServiceLsArgs, client: &Client) -> Result<()> {

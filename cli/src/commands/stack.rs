@@ -16,8 +16,8 @@ use swarmlet_core::model::Service;
 
 use super::{deploy, exec, logs, service};
 use crate::args::{
-    ExecArgs, Filter, RunArgs, ServiceLsArgs, ServicePsArgs, StackCommand, StackLsArgs,
-    StackPsArgs, StackServicesArgs,
+    ExecArgs, Filter, ProjectFlags, RunArgs, ServiceLsArgs, ServicePsArgs, StackCommand,
+    StackLsArgs, StackPsArgs, StackServicesArgs,
 };
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
@@ -52,23 +52,11 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
         StackCommand::Services(args) => services(args, client).await?,
         StackCommand::Ps(args) => ps(args, client).await?,
         StackCommand::Logs(args) => {
-            let (stack, chosen) = match args.project_name {
-                Some(stack) => (stack, args.name.into_iter().chain(args.services).collect()),
-                None => name::with_services(args.name, args.services, client).await?,
-            };
-            let services = existing(client, &stack).await?;
-            return logs::stack(&args.flags, (&stack, &chosen), &services, client).await;
+            let words = args.name.into_iter().chain(args.services).collect();
+            let (stack, chosen) = name::with_services(args.project, words, client).await?;
+            return logs::stack(&args.flags, &stack, chosen, client).await;
         }
-        StackCommand::Exec(mut args) => {
-            let Some(stack) = args.project_name else {
-                return exec(args.exec, Prefer::Local, client).await;
-            };
-            // A service of another stack must not stand in for one that this stack lacks.
-            if !args.exec.target.starts_with(&format!("{stack}_")) {
-                args.exec.target = format!("{stack}_{}", args.exec.target);
-            }
-            return exec::run(args.exec, client).await;
-        }
+        StackCommand::Exec(args) => return exec(args, Prefer::Local, client).await,
         StackCommand::History(args) => history::history(args, client).await?,
         StackCommand::Promote(args) => {
             let stack = name::given_or_local(args.stack.given())?;
@@ -87,7 +75,7 @@ pub(crate) async fn run(command: StackCommand, target: &Target) -> Result<ExitCo
 /// # Errors
 /// As [`exec::run`].
 pub(crate) async fn exec(mut args: ExecArgs, prefer: Prefer, client: &Client) -> Result<ExitCode> {
-    args.target = name::target(args.target, prefer, client).await;
+    name::complete(vec![&mut args.target], &args.project, prefer, client).await?;
     exec::run(args, client).await
 }
 
@@ -96,11 +84,20 @@ pub(crate) async fn exec(mut args: ExecArgs, prefer: Prefer, client: &Client) ->
 /// # Errors
 /// As [`super::run::run`].
 pub(crate) async fn run_once(mut args: RunArgs, client: &Client) -> Result<ExitCode> {
-    args.service = name::target(args.service, Prefer::Local, client).await;
-    match super::job_request::asked_for(&args, client).await? {
-        Some(job) => super::job_request::run(&job, client).await,
-        None => super::run::run(args, client).await,
-    }
+    name::complete(
+        vec![&mut args.service],
+        &args.project,
+        Prefer::Local,
+        client,
+    )
+    .await?;
+    exec::minding_input(args.interactive, async {
+        match super::job_request::asked_for(&args, client).await? {
+            Some(job) => super::job_request::run(&job, client).await,
+            None => super::run::run(args, client).await,
+        }
+    })
+    .await
 }
 
 /// What the translation of a stack must know about the cluster.
@@ -173,6 +170,7 @@ async fn ps(args: StackPsArgs, client: &Client) -> Result<()> {
     let services = existing(client, &name::given_or_local(args.stack.given())?).await?;
     let args = ServicePsArgs {
         filter: Vec::new(),
+        project: ProjectFlags::default(),
         no_trunc: args.no_trunc,
         printed: args.printed,
         services: services.iter().map(|one| one.id.to_string()).collect(),
@@ -181,7 +179,7 @@ async fn ps(args: StackPsArgs, client: &Client) -> Result<()> {
 }
 
 /// The services of a stack that must exist.
-async fn existing(client: &Client, name: &str) -> Result<Vec<Service>> {
+pub(super) async fn existing(client: &Client, name: &str) -> Result<Vec<Service>> {
     let services = services_of(client, name).await?;
     if services.is_empty() {
         bail!(missing(name));

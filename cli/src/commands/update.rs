@@ -10,6 +10,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
+use super::stack::name::{self, Prefer};
 use super::{certificate, image_definitions, job_runs, plan, registry_auth, warn};
 use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};
@@ -32,6 +33,7 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
             check_version: args.check_version,
             wait: args.flags.wait.clone(),
             service: service.clone(),
+            project: args.project.clone(),
         };
         return rollback(&args, client).await;
     }
@@ -39,7 +41,16 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         job_runs::require_triggers(client).await?;
     }
     let mut planned = Vec::new();
-    for (service, image) in image_definitions::updates(args)? {
+    let mut updates = image_definitions::updates(args)?;
+    if args.image_definitions.is_some() {
+        let names = updates.iter_mut().map(|(name, _)| name).collect();
+        name::complete(names, &args.project, Prefer::Cluster, client).await?;
+    }
+    if !args.project.env_file.is_empty() && !args.flags.wait.quiet {
+        // The flag of `service create` has the other meaning.
+        eprintln!("note: --env-file only chooses the stack; --env-add sets variables");
+    }
+    for (service, image) in updates {
         let mut edit = edit.clone();
         edit.set.image = image;
         let request = request(service, edit.clone(), args, client).await?;

@@ -1,6 +1,6 @@
 //! `volume backup/restore/move`. Files are read and written on this computer, and buckets by the manager.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
@@ -21,6 +21,7 @@ use crate::args::{
 use crate::client::{Client, call};
 use crate::output::print;
 use crate::progress::{self, Awaited};
+use crate::waiting::Wait;
 
 /// How a call has ended, if not with an error.
 enum Ended {
@@ -174,15 +175,8 @@ async fn confirmed(
             Ended::Question(question) => question,
         };
         eprintln!("{question}");
-        eprint!("Type yes to continue (--yes answers in advance): ");
-        io::stderr().flush()?;
         // The connection must answer pings meanwhile.
-        let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?;
-        let answer = answer.transpose()?;
-        if answer.is_none() {
-            eprintln!();
-        }
-        replace = answer.is_some_and(|answer| answer.trim() == "yes");
+        replace = tokio::task::spawn_blocking(crate::terminal::confirmed).await??;
         ensure!(replace, "not confirmed; nothing has changed");
     }
 }
@@ -193,6 +187,7 @@ async fn follow(
     mut file: Option<&mut NewFile>,
     flags: &StopFlags,
 ) -> Result<Ended> {
+    let wait = Wait::open("the data of the volume");
     loop {
         let part = input.part().await.map_err(|error| match bulk::is_broken(&error) {
             true => anyhow!(
@@ -203,7 +198,10 @@ async fn follow(
         });
         match (part?, &mut file) {
             (Part::Message(bytes), _) => match v1::VolumeProgress::decode(bytes)?.kind {
-                Some(Kind::Note(note)) if !flags.quiet => eprintln!("{note}"),
+                Some(Kind::Note(note)) if !flags.quiet => {
+                    eprintln!("{note}");
+                    wait.is_for(format!("the data of the volume; last step: {note}"));
+                }
                 Some(Kind::Question(question)) => return Ok(Ended::Question(question)),
                 Some(Kind::Done(done)) => return Ok(Ended::Done(done)),
                 Some(Kind::Note(_)) | None => {}

@@ -7,7 +7,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "",
         &["kill", "start", "stop"],
-        "use `swarmlet service scale SERVICE=N`, with 0 to stop all tasks, or `swarmlet service rm`",
+        "use `swarmlet service scale SERVICE=N`, with 0 to stop all tasks",
     ),
     (
         "",
@@ -91,7 +91,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "stack",
         &["start", "stop"],
-        "use `swarmlet stack rm`, which keeps volumes, and `swarmlet stack deploy`",
+        "use `swarmlet service scale SERVICE=0` to stop a service, and `swarmlet stack deploy` to start all",
     ),
     (
         "volume",
@@ -103,6 +103,17 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
         &["prune", "update"],
         "run `docker volume {command}` on the node that has the data, which `swarmlet volume ls` shows",
     ),
+];
+
+/// Commands and flags that are never suggested to a user who has typed something else.
+pub(super) const DELETING: [&str; 7] = [
+    "rm",
+    "remove",
+    "down",
+    "prune",
+    "--prune",
+    "leave",
+    "uninstall",
 ];
 
 /// The commands that exist only on Linux.
@@ -137,6 +148,12 @@ pub(super) fn instead(group: &str, name: &str) -> Option<String> {
             groups
                 .map(|group| format!("`swarmlet {} {name}`", group.get_name()))
                 .collect()
+        }
+        // `service down` does not mean the hosts.
+        _ if DELETING.contains(&name)
+            && !matches!((group, name), ("cluster" | "node", "leave")) =>
+        {
+            Vec::new()
         }
         _ => {
             let own = root.find_subcommand(name).filter(is_shown);

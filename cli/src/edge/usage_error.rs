@@ -136,12 +136,28 @@ fn in_claps_words(text: &str) -> String {
     if let Some(tips) = paragraphs.find(|text| text.starts_with("tip: ")) {
         // The first suggestion is the likeliest. clap's hint that a flag may be a value does not
         // help, so it is skipped.
-        let mut tips = tips.split("tip: ").skip(1);
-        if let Some(tip) = tips.find(|tip| !tip.starts_with("to pass ")) {
-            line = format!("{line}; {}", tip.trim_end());
+        let tips = tips.split("tip: ").skip(1);
+        if let Some(tip) = tips
+            .filter(|tip| !tip.starts_with("to pass "))
+            .find_map(harmless)
+        {
+            line = format!("{line}; {tip}");
         }
     }
     line.replace("invalid digit found in string", "expected a whole number")
+}
+
+/// A suggestion without the commands that delete, if anything is left.
+fn harmless(tip: &str) -> Option<String> {
+    let deletes = |text: &str| {
+        let mut words = text.split(['\'', ' ']);
+        words.any(|word| other_command::DELETING.contains(&word))
+    };
+    let Some((start, names)) = tip.trim_end().split_once(": ") else {
+        return (!tip.split('\'').nth(1).is_some_and(deletes)).then(|| tip.trim_end().to_owned());
+    };
+    let names: Vec<&str> = names.split(", ").filter(|name| !deletes(name)).collect();
+    (!names.is_empty()).then(|| format!("{start}: {}", names.join(", ")))
 }
 
 #[cfg(test)]
@@ -180,6 +196,34 @@ mod tests {
             one_line(&error),
             "error: the following required arguments were not provided: <IMAGE> [ARG]... (see --help)"
         );
+    }
+
+    #[test]
+    fn a_mistake_never_leads_to_a_command_that_deletes() {
+        for line in [
+            "stack promot",
+            "stack resume",
+            "stack dwon",
+            "stack stop",
+            "stack --yes",
+            "stack deploy --prun",
+            "service down",
+            "volume mve",
+            "image prun",
+            "instal",
+            "leav",
+            "start",
+        ] {
+            let said = one_line(&parse(format!("swarmlet {line}").split(' ')).unwrap_err());
+            let advice = said.split_once(';').unwrap_or_default().1;
+            let mut words = advice.split([' ', '\'', '`']);
+            assert!(
+                !words.any(|word| other_command::DELETING.contains(&word)),
+                "{said}"
+            );
+        }
+        let said = one_line(&parse(["swarmlet", "instal"]).unwrap_err());
+        assert!(said.contains("'install'"), "{said}");
     }
 
     #[test]

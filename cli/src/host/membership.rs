@@ -16,6 +16,7 @@ use crate::client::{Client, call_within};
 use crate::commands::role::warn_of_two;
 use crate::host::start::{self, Started};
 use crate::output::print;
+use crate::waiting::Wait;
 
 /// Deadline for `join`: several addresses may each take seconds to time out, and a new manager must
 /// catch up before it counts. The daemon tries this for two minutes, and then undoes the join.
@@ -49,6 +50,7 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
         spec: Some((&spec).into()),
         force_new_cluster: args.force_new_cluster,
     };
+    let _wait = Wait::at_most(JOIN_DEADLINE, "the cluster to start");
     let answer = call_within(JOIN_DEADLINE, client.local().init(request)).await;
     if args.force_new_cluster {
         if answer.is_err() && is_in_no_swarm(&client).await {
@@ -168,6 +170,7 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
         availability: Availability::from(args.availability).to_string(),
         ..v1::LocalJoinRequest::default()
     };
+    let _wait = Wait::at_most(JOIN_DEADLINE, "this node to join the cluster");
     let answer = call_within(JOIN_DEADLINE, client.local().join(request)).await;
     let answer = undo_start(answer, started, &client, socket).await?;
     // The node has joined, even if the daemon fails afterwards.
@@ -205,6 +208,7 @@ pub(super) async fn request_leave(
     socket: &Path,
 ) -> Result<()> {
     let pid = client.info().await?.pid;
+    let _wait = Wait::at_most(LEAVE_DEADLINE, "this node to stop its tasks and leave");
     let left = call_within(LEAVE_DEADLINE, client.local().leave(request)).await?;
     for name in left.volumes {
         eprintln!(

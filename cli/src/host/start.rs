@@ -14,6 +14,7 @@ use crate::args::host::DaemonFlags;
 use crate::client::{Client, ClientError};
 use crate::host::install::settings;
 use crate::host::install::systemd::{self, UNIT};
+use crate::waiting::Wait;
 
 /// Time for a daemon to answer on its socket. This takes tens of milliseconds, because the daemon
 /// answers before it restores its node.
@@ -143,6 +144,7 @@ async fn wait_for_answer(
     socket: &Path,
     mut failure: impl FnMut() -> Result<Option<String>>,
 ) -> Result<Client> {
+    let _wait = Wait::at_most(START_DEADLINE, "the daemon to start");
     let deadline = Instant::now() + START_DEADLINE;
     loop {
         match Client::connect(socket).await {
@@ -185,6 +187,7 @@ pub(crate) async fn wait_for_end(socket: &Path, pid: u32) {
     let Some(process) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
         return;
     };
+    let _wait = Wait::at_most(END_DEADLINE, "the daemon to stop");
     let deadline = Instant::now() + END_DEADLINE;
     while Instant::now() < deadline {
         let alive = test_kill_process(process).is_ok() && !is_zombie(pid);

@@ -17,6 +17,7 @@ use super::failure::Failure;
 use super::greeting::Greeting;
 use super::ssh::{Running, Stream};
 use crate::version::{OWN_VERSION, skew_warning};
+use crate::waiting::Wait;
 
 /// Connects to the daemon of the host. Only `swarmlet dial-stdio` runs as root, so that `sudoers` can allow this
 /// command alone.
@@ -106,6 +107,7 @@ async fn connect(hosts: &[SshHost]) -> Result<Stream, NoHost> {
 /// Connects to the daemon of a host. If there are alternatives, it must be a manager.
 async fn dial(host: &SshHost, is_only: bool) -> Result<Stream, Failure> {
     let mut running = Running::start(host, DIAL, &[])?;
+    let _wait = Wait::at_most(ANSWER, format!("an answer of {host}"));
     let greeting = timeout(ANSWER, greeting(&mut running)).await;
     let greeting = greeting.unwrap_or_else(|_| {
         Err(Failure::new(

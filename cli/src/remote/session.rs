@@ -8,6 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use super::SshHost;
 use super::failure::Failure;
 use super::ssh::{AS_ROOT, Running};
+use crate::waiting::Wait;
 
 pub(super) const SCRIPT: &str = include_str!("host.sh");
 
@@ -54,6 +55,9 @@ impl Session {
     /// # Errors
     /// The connection has ended. The task may be complete all the same.
     pub(crate) async fn run(&mut self, task: &str) -> Result<Answer, Failure> {
+        // Further words may be a token.
+        let step = task.split(' ').next().unwrap_or_default();
+        let _wait = Wait::open(format!("step `{step}` on {}", self.host));
         let line = format!("{task}\n");
         match self.running.stdin.write_all(line.as_bytes()).await {
             Ok(()) => self.answer().await,
@@ -85,6 +89,7 @@ impl Session {
     /// # Errors
     /// The host cannot store the program, or the connection has ended.
     pub(crate) async fn send(&mut self, program: &[u8]) -> Result<(), Failure> {
+        let _wait = Wait::open(format!("{} to receive the program", self.host));
         let task = format!("program {}\n", program.len());
         let stdin = &mut self.running.stdin;
         let sent = async {

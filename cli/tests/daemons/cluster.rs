@@ -210,6 +210,7 @@ impl Cluster {
             .stderr
             .lines()
             .filter(|line| !line.starts_with("Started the") && !line.starts_with("Stopped the"))
+            .filter(|line| !line.starts_with("Waiting for "))
             .collect();
         assert_eq!(lines.len(), 1, "{args:?}: {output:?}");
         lines[0].to_owned()

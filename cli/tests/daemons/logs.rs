@@ -91,6 +91,7 @@ impl Following {
         while taken.len() < count {
             let rest = deadline.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(rest) {
+                Ok(line) if line.starts_with("stderr: Waiting for a new connection") => {}
                 Ok(line) => taken.push(line),
                 Err(error) => panic!("no {count} lines ({error}): {taken:?}"),
             }

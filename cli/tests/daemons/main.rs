@@ -13,6 +13,7 @@ mod edge;
 mod events;
 mod exec;
 mod forced;
+mod habits;
 mod handover;
 mod https;
 mod images;

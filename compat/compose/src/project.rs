@@ -103,9 +103,8 @@ impl Project<'_> {
         format!("{}_{key}", self.name)
     }
 
-    /// The name of a service in the cluster, where a dot separates it from the slot. Containers use the name in the file.
     pub(crate) fn service_name(&self, service: &str) -> String {
-        self.full_name(service).replace('.', "-")
+        service_name(&self.name, service)
     }
 
     /// The directory of the first file.
@@ -216,6 +215,30 @@ pub fn name(source: &Source, read: &ReadFile<'_>) -> Option<String> {
         &found.directory,
         log,
     )
+}
+
+/// The name of a service in the cluster, where a dot separates it from the slot. Containers use the name in the file.
+#[must_use]
+pub fn service_name(stack: &str, service: &str) -> String {
+    format!("{stack}_{service}").replace('.', "-")
+}
+
+/// The first profile of a service or a job. `None` also if the files cannot be merged.
+#[must_use]
+pub fn profile_of(service: &str, source: &Source, read: &ReadFile<'_>) -> Option<String> {
+    let log = &Log::default();
+    let reader = Reader { source, read, log };
+    let files = reader.files()?;
+    let documents = parsed(&files, log)?;
+    let main = Scope {
+        directory: files.directory,
+        variables: Rc::new(files.variables),
+    };
+    let (document, _) = documents::merged(documents, &main, &reader)?;
+    let document = Item::document(&document, log);
+    let mut sections = ["services", "jobs"].into_iter();
+    let item = sections.find_map(|section| document.entry(section)?.entry(service))?;
+    item.entry("profiles")?.texts().into_iter().next()
 }
 
 fn finished(

@@ -19,7 +19,7 @@ use crate::v1::blob_data_client::BlobDataClient;
 use crate::v1::images_client::ImagesClient;
 
 /// How long a call is repeated. An election or a restart of the daemon takes a fraction of this.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(30);
 
 const PAUSE: Duration = Duration::from_millis(500);
 

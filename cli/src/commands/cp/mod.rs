@@ -27,6 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::stack::name::{self, Prefer};
 use crate::args::CpArgs;
 use crate::remote::Target;
+use crate::waiting::Wait;
 use connection::Connection;
 use rules::{Direction, Found};
 
@@ -37,9 +38,12 @@ use rules::{Direction, Found};
 pub(crate) async fn run(args: CpArgs, cluster: &Target) -> Result<ExitCode> {
     let (direction, task, remote) = rules::direction(&args.source, &args.destination)?;
     let client = cluster.connect().await?;
-    let task = name::target(task.to_owned(), Prefer::Cluster, &client).await;
+    let mut task = task.to_owned();
+    name::complete(vec![&mut task], &args.project, Prefer::Cluster, &client).await?;
     let mut connection = Connection::open(&client, task).await?;
     let place = connection.place();
+    let _wait =
+        (args.destination != "-").then(|| Wait::open(format!("the copy of {}", args.source)));
     let done = match direction {
         Direction::Download => {
             download(connection, &remote, &args).await?;

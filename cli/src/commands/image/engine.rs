@@ -19,6 +19,7 @@ use super::job::{Call, Input};
 use super::meter::Meter;
 use crate::client::{Client, call, missing, read};
 use crate::output::{bytes, counted};
+use crate::waiting::Wait;
 
 /// An image whose blobs the cluster has. It has no name yet.
 #[derive(Debug, Default)]
@@ -85,6 +86,7 @@ pub(super) async fn send(
 ) -> Result<Stored> {
     let channel = &client.channel();
     let missing = move |digests: Vec<Digest>| async move {
+        let _wait = Wait::at_most(blobs::PATIENCE, "an answer of the cluster's leader");
         let lacking = blobs::missing(channel, &digests).await;
         lacking.map_err(|error| error.to_string())
     };
@@ -104,6 +106,11 @@ pub(super) async fn send(
         build_time: Duration::ZERO,
     })
 }
+
+/// The context of an error that came after a successful build.
+#[derive(Debug, thiserror::Error)]
+#[error("the image was built, but cannot be stored in the cluster")]
+pub(super) struct NotStored;
 
 /// Builds with the local engine, and sends the result.
 pub(super) async fn build_here(
@@ -132,7 +139,7 @@ pub(super) async fn build_here(
     docker.forget(&name).await;
     Ok(Stored {
         build_time,
-        ..stored?
+        ..stored.context(NotStored)?
     })
 }
 

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use swarmlet_core::model::printable;
 
+use crate::waiting::Wait;
+
 /// Interval between two lines about a transfer in a log.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
@@ -14,15 +16,25 @@ const LOG_EVERY: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(super) enum Meter {
     Terminal(ProgressBar),
-    /// With the name of the image, and the time of the last line.
-    Log(String, Arc<Mutex<Instant>>),
+    Log {
+        image: String,
+        /// The time of the last line about a state.
+        last: Arc<Mutex<Instant>>,
+        _wait: Arc<Wait>,
+    },
     Quiet,
 }
 
 impl Meter {
     pub(super) fn new(image: &str) -> Self {
         if !std::io::stderr().is_terminal() {
-            return Self::Log(image.to_owned(), Arc::new(Mutex::new(Instant::now())));
+            return Self::Log {
+                image: image.to_owned(),
+                last: Arc::new(Mutex::new(Instant::now())),
+                _wait: Arc::new(Wait::open(format!(
+                    "the build or transfer of image {image}"
+                ))),
+            };
         }
         let style = ProgressStyle::with_template("Image    {prefix}  {elapsed}  {wide_msg}");
         let bar = ProgressBar::new_spinner()
@@ -37,14 +49,14 @@ impl Meter {
     pub(super) fn line(&self, text: &str) {
         match self {
             Self::Terminal(bar) => bar.set_message(printable(text).to_string()),
-            Self::Log(image, _) => eprintln!("{image} | {text}"),
+            Self::Log { image, .. } => eprintln!("{image} | {text}"),
             Self::Quiet => {}
         }
     }
 
     /// Shows a state that changes many times a second.
     pub(super) fn state(&self, text: &str) {
-        if let Self::Log(_, last) = self {
+        if let Self::Log { last, .. } = self {
             let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
             if last.elapsed() < LOG_EVERY {
                 return;

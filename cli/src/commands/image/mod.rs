@@ -20,6 +20,7 @@ use super::Failures;
 use crate::args::{ImageCommand, ImagePushArgs};
 use crate::client::{Client, call, missing, read};
 use crate::output::{ImageRow, Style, bytes, counted, list, print};
+use crate::waiting::Wait;
 use engine::Stored;
 use meter::Meter;
 
@@ -116,6 +117,10 @@ async fn register(
     before: &str,
     client: &Client,
 ) -> Result<String> {
+    let _wait = Wait::at_most(
+        blobs::PATIENCE,
+        format!("the cluster to record image {name}"),
+    );
     let registered = blobs::register(&client.channel(), name, &stored.content, built_by).await;
     let registered = registered.with_context(|| format!("cannot store {name}"))?;
     for warning in stored.warnings.iter().collect::<BTreeSet<_>>() {

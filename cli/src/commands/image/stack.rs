@@ -19,7 +19,7 @@ use super::engine::{self, Stored};
 use super::job::{self, Place};
 use super::meter::Meter;
 use crate::args::StackDeployArgs;
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::progress::Failed;
 
 /// An image to build.
@@ -351,8 +351,16 @@ enum Builder {
 /// The last lines of a build stand below the error.
 fn explained(error: &anyhow::Error, image: &str, platform: &str) -> Failed {
     let text = format!("{error:#}");
-    let mut reason =
-        format!("the build of {image} for {platform} has failed, and nothing was deployed");
+    let is_away = matches!(
+        error.downcast_ref(),
+        Some(ClientError::Unavailable(_) | ClientError::Broken(_) | ClientError::Deadline(_))
+    );
+    let mut reason = match is_away || error.is::<engine::NotStored>() {
+        true => format!("the cluster did not get {image}, and nothing was deployed"),
+        false => {
+            format!("the build of {image} for {platform} has failed, and nothing was deployed")
+        }
+    };
     let mut advice = Vec::new();
     match text.contains('\n') {
         true => advice.extend(text.lines().map(|line| format!("| {line}"))),
@@ -372,6 +380,22 @@ mod tests {
 
     use super::*;
     use crate::output::samples;
+
+    #[test]
+    fn a_failure_of_the_cluster_is_not_blamed_on_the_build() {
+        let blames = |error| {
+            explained(&error, "web", "linux/amd64")
+                .reason
+                .starts_with("the build")
+        };
+        assert!(blames(anyhow::anyhow!("exit code 1")));
+        assert!(!blames(
+            anyhow::anyhow!("no leader").context(engine::NotStored)
+        ));
+        assert!(!blames(
+            ClientError::Unavailable("no leader".to_owned()).into()
+        ));
+    }
 
     #[test]
     fn a_build_needs_its_context_and_its_dockerfile() {

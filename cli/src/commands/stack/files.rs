@@ -14,7 +14,7 @@ use crate::commands::large_paths;
 use crate::small_file;
 
 /// Reads what is at a path.
-pub(super) fn look(path: &Path) -> io::Result<Found> {
+fn look(path: &Path) -> io::Result<Found> {
     let metadata = std::fs::metadata(path)?;
     let access = Access {
         uid: metadata.uid(),
@@ -92,6 +92,39 @@ impl Input {
         })
     }
 
+    /// The files of the current directory.
+    pub(super) fn local(env_files: &[PathBuf]) -> Result<Self> {
+        let source = Source {
+            // A directory that was removed has no files.
+            directory: std::env::current_dir().unwrap_or_default(),
+            env_files: env_files.to_vec(),
+            environment: environment(),
+            ..Source::default()
+        };
+        let input = Self {
+            source,
+            piped: RefCell::default(),
+        };
+        for path in env_files {
+            let found = input.read(&input.source.directory.join(path));
+            let found =
+                found.with_context(|| format!("cannot read --env-file {}", path.display()))?;
+            if matches!(found, Found::Directory(..)) {
+                bail!("--env-file {} is a directory: name a file", path.display());
+            }
+        }
+        Ok(input)
+    }
+
+    /// The name that `stack deploy` would use. Mistakes in the rest of the files do not matter.
+    pub(super) fn name(&self) -> Option<String> {
+        swarmlet_compose::name(&self.source, &|path| self.read(path))
+    }
+
+    pub(super) fn profile_of(&self, service: &str) -> Option<String> {
+        swarmlet_compose::profile_of(service, &self.source, &|path| self.read(path))
+    }
+
     /// Reports the mistakes that need no cluster to be found.
     pub(super) fn check(&self) -> Result<()> {
         Ok(swarmlet_compose::check(&self.source, &|path| {
@@ -133,7 +166,7 @@ impl Input {
 }
 
 /// The variables of this process that are valid text.
-pub(super) fn environment() -> BTreeMap<String, String> {
+fn environment() -> BTreeMap<String, String> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect()

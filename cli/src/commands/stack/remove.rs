@@ -16,6 +16,8 @@ use crate::args::StackRmArgs;
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::Failures;
 use crate::commands::deploy::outcome::report;
+use crate::terminal;
+use crate::waiting::Wait;
 
 /// Pause between two looks at what is still in use.
 const LOOK: Duration = Duration::from_millis(300);
@@ -29,19 +31,28 @@ const SILENCE: Duration = Duration::from_secs(3);
 pub(super) async fn rm(args: &StackRmArgs, client: &Client) -> Result<()> {
     let mut failures = Failures::default();
     for name in &args.names {
-        if let Err(error) = remove(client, name).await {
+        if let Err(error) = remove(client, name, args).await {
             failures.note(&error);
         }
     }
     failures.result()
 }
 
-async fn remove(client: &Client, name: &str) -> Result<()> {
+async fn remove(client: &Client, name: &str, args: &StackRmArgs) -> Result<()> {
     let networks = networks_of(client, name).await?;
     let services = dependants_first(services_of(client, name).await?);
     let files = files_of(client, name).await?;
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
     ensure!(!is_empty, missing(name));
+    if !args.yes {
+        let what = format!(
+            "This removes stack {name} with its services, secrets and history. Volumes stay."
+        );
+        ensure!(
+            terminal::allows(&what).await?,
+            "not confirmed; stack {name} stays"
+        );
+    }
     for service in &services {
         let id = service.id.to_string();
         call(
@@ -78,6 +89,10 @@ async fn remove_network(
     network: &Network,
     patience: Option<Instant>,
 ) -> Result<()> {
+    let _wait = patience.map(|end| {
+        let what = format!("the last tasks to leave network {}", network.spec.name);
+        Wait::at_most(end - Instant::now(), what)
+    });
     loop {
         let id = network.id.to_string();
         let mut control = client.control();
@@ -115,6 +130,7 @@ fn dependants_first(mut left: Vec<Service>) -> Vec<Service> {
 async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Result<()> {
     let mut tell_at = Some(Instant::now() + SILENCE);
     let mut named = BTreeSet::new();
+    let wait = Wait::open(format!("the tasks of stack {stack} to stop"));
     loop {
         let mut tasks = repeat(async || client.tasks("", "").await).await?;
         // An earlier `stack rm` may have been interrupted while the tasks of other services were stopping.
@@ -129,9 +145,13 @@ async fn stopped(stack: &str, mut services: Vec<Service>, client: &Client) -> Re
         {
             report("service", &service.spec.name, &"removed")?;
         }
-        if tasks.is_empty() {
+        let Some(next) = tasks.iter().max_by_key(|task| task.desired) else {
             return Ok(());
-        }
+        };
+        wait.is_for(format!(
+            "task {} to stop, within its drain timeout and grace period",
+            next.name()
+        ));
         if tell_at.take_if(|at| *at <= Instant::now()).is_some() {
             eprintln!("Waiting for the tasks of stack {stack} to stop");
         }

@@ -17,6 +17,7 @@ use crate::args::NodeRoleArgs;
 use crate::client::{Client, call};
 use crate::commands::role;
 use crate::remote::{Failure, SshHost, connect};
+use crate::waiting::Wait;
 
 /// Time for a node to be ready after it has joined or restarted. This takes about a second.
 const READY: Duration = Duration::from_secs(60);
@@ -173,6 +174,7 @@ impl<'a> Work<'a> {
     /// Waits until the managers consider the node of the host ready.
     async fn wait(&mut self, client: &Client) -> Result<(), Failures<'a>> {
         let host = self.host.host;
+        let _wait = Wait::at_most(READY, format!("the node of {host} to be ready"));
         let end = Instant::now() + READY;
         loop {
             let output = self.host.session.done("info").await;

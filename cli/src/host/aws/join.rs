@@ -48,6 +48,7 @@ use crate::host::membership::{JOIN_DEADLINE, request_leave};
 use crate::host::start;
 use crate::output::print;
 use crate::values::shown_duration;
+use crate::waiting::Wait;
 
 /// The first and the longest pause. Managers block a host after ten refusals in a minute.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
@@ -101,6 +102,7 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
         offered: None,
         has_asked: false,
     };
+    let _wait = Wait::at_most(args.wait_timeout, format!("the cluster {name}"));
     let (begun, mut pause, mut told) = (Instant::now(), PAUSE.0, String::new());
     loop {
         let reason = match joiner.attempt().await {
@@ -220,6 +222,10 @@ impl Joiner<'_> {
                 _ => Ok(true),
             }
         };
+        let _wait = Wait::at_most(
+            PAUSE.1 * HOOK_ATTEMPTS,
+            format!("the lifecycle hook {LAUNCH_HOOK}"),
+        );
         for _ in 1..HOOK_ATTEMPTS {
             match attempt().await {
                 Ok(true) => return Ok(()),

@@ -11,6 +11,7 @@ use crate::args::{Command, ServiceCommand, ServiceUpdateArgs};
 use crate::commands::image_definitions;
 use crate::output::print;
 use crate::spec::edit;
+use crate::waiting::Wait;
 
 const ONLY_IMAGES: &str = "--via supports only `service update --image IMAGE SERVICE` and `service update \
     --image-definitions FILE`: change other settings on a manager, or with --host";
@@ -33,6 +34,7 @@ pub(crate) async fn run(via: &str, command: &Command) -> Result<()> {
         if !args.flags.wait.quiet {
             eprintln!("Updating {service} to {image} in the cluster {name}.");
         }
+        let _wait = Wait::open(format!("the update of {service}"));
         let deployment = client.deploy(&name, &service, &image).await?;
         print(&deployment.stdout)?;
         if !deployment.stderr.is_empty() {
@@ -52,6 +54,7 @@ fn changes_only_images(args: &ServiceUpdateArgs) -> Result<bool> {
     edit.set.image = None;
     let switches = [
         args.rollback,
+        args.project.is_given(),
         args.check_version.is_some(),
         flags.plan.dry_run,
         flags.wait.detach,

@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 
 use crate::output::print;
+use crate::waiting::Wait;
 
 /// Number of nodes.
 pub(super) const COUNT: usize = 3;
@@ -168,6 +169,7 @@ impl Nodes {
             if !self.socket(node).exists() {
                 continue;
             }
+            let _wait = Wait::at_most(LEAVE_DEADLINE, "a node to leave");
             let leaving = self.command(node, &["leave", "--force"]).output();
             let reason = match tokio::time::timeout(LEAVE_DEADLINE, leaving).await {
                 Ok(Ok(output)) if output.status.success() => continue,

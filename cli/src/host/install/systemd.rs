@@ -5,6 +5,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+use crate::waiting::Wait;
+
 /// Name of the daemon's unit.
 pub(crate) const UNIT: &str = "swarmlet.service";
 
@@ -18,6 +20,7 @@ pub(crate) fn runs() -> bool {
 /// # Errors
 /// The command fails. Includes its output.
 pub(crate) fn run(args: &[&str]) -> Result<()> {
+    let _wait = Wait::open(format!("`systemctl {}`", args.join(" ")));
     let output = Command::new("systemctl")
         .args(args)
         .stdin(Stdio::null())
