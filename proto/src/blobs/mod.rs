@@ -7,4 +7,6 @@ mod format;
 mod push;
 
 pub use format::{Chunker, Decoder, Verifier, digest_of, encode, is_damage, skip_chunks};
-pub use push::{Offer, PATIENCE, Progress, PushError, Registered, Sent, Source, missing, register, send};
+pub use push::{
+    Offer, PATIENCE, Progress, PushError, Registered, Sent, Source, missing, register, send,
+};
