@@ -12,6 +12,7 @@ mod split;
 mod state;
 mod times;
 mod wait;
+mod watch;
 
 use std::{
     collections::HashMap,
@@ -36,6 +37,7 @@ pub(crate) use self::{
     finished::Finished,
     split::Splits,
     wait::{Presence, Wait},
+    watch::Watch,
 };
 use crate::{
     clock::now_ms,

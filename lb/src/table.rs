@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(target_os = "linux")]
 pub(crate) use self::route::Redirected;
-pub use self::split::{GroupCounts, Split, SplitCounts};
+pub use self::split::{Answers, GroupCounts, Split, SplitCounts};
 pub use self::{
     route::Route,
     tls::{Certificate, Redirect, Tls},

@@ -32,7 +32,7 @@ pub(super) struct Download {
     held: Option<(Link, Turn)>,
     client: Arc<Client>,
     /// The request ends with this body.
-    pub(super) exchange: Option<Exchange>,
+    exchange: Option<Exchange>,
 }
 
 impl Body for Upload {
@@ -71,6 +71,14 @@ impl Download {
         }
     }
 
+    /// A stream may rightly stay silent after its head. A body with a length must begin to count as an answer.
+    pub(super) fn account_in(&mut self, mut exchange: Exchange) {
+        if self.is_end_stream() || self.size_hint().lower() == 0 {
+            exchange.end_wait();
+        }
+        self.exchange = Some(exchange);
+    }
+
     /// Ends the response with its head. gRPC clients refuse a status in a head that more frames
     /// follow.
     pub(super) fn end_with_head(&mut self) {
@@ -90,6 +98,7 @@ impl Body for Download {
             .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
         if let (Some(exchange), Some(frame)) = (&mut this.exchange, &frame) {
             account(exchange, frame);
+            exchange.end_wait();
         }
         Poll::Ready(frame)
     }

@@ -10,7 +10,7 @@ use hyper::{Request, StatusCode};
 use super::session::Session;
 use crate::{
     access::{Log, RequestRecord},
-    port::{Endpoint, Finished, Port},
+    port::{Endpoint, Finished, Port, Watch},
 };
 
 /// The status of a request whose client has left before the response, as in nginx.
@@ -21,6 +21,8 @@ pub(super) struct Exchange {
     begun: Instant,
     route: Option<Arc<Port>>,
     sent: Option<(Arc<Endpoint>, Instant)>,
+    /// Present while the client waits for an endpoint of a split.
+    watch: Option<Watch>,
     /// The endpoint's status, and when it arrived.
     answer: Option<(u16, Instant)>,
     /// The status and latency that the client sees.
@@ -45,6 +47,7 @@ impl Exchange {
             begun: Instant::now(),
             route: None,
             sent: None,
+            watch: None,
             answer: None,
             reply: None,
             has_failed: false,
@@ -67,11 +70,21 @@ impl Exchange {
     /// If a request is repeated, only its last endpoint counts.
     pub(super) fn note_sent(&mut self, endpoint: &Arc<Endpoint>, at: Instant) {
         self.sent = Some((Arc::clone(endpoint), at));
+        self.watch = endpoint.watch(at);
     }
 
     /// Takes back [`Exchange::note_sent`]: the endpoint had closed the kept connection.
     pub(super) fn note_unsent(&mut self) {
         self.sent = None;
+        self.end_wait();
+    }
+
+    /// The client no longer waits for the endpoint: the answer has begun, or the request has failed.
+    pub(super) fn end_wait(&mut self) {
+        if let Some(watch) = self.watch.take() {
+            let answer = self.answer.filter(|_| !self.has_failed);
+            watch.end(answer.map(|(status, _)| status));
+        }
     }
 
     pub(super) fn note_answer(&mut self, status: StatusCode) {

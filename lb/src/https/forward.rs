@@ -51,8 +51,9 @@ pub(super) async fn answer(session: Arc<Session>, request: Request<Incoming>) ->
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
     exchange.note_reply(reply.status());
-    if let Either::Right(download) = reply.body_mut() {
-        download.exchange = Some(exchange);
+    match reply.body_mut() {
+        Either::Right(download) => download.account_in(exchange),
+        Either::Left(_) => exchange.end_wait(),
     }
     reply
 }

@@ -11,7 +11,11 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 
-use super::{split::Membership, times::Times};
+use super::{
+    split::Membership,
+    times::Times,
+    watch::{Mark, Unanswered},
+};
 use crate::{
     connection::Moved,
     event::{Event, Hub},
@@ -67,7 +71,10 @@ pub(crate) struct Endpoint {
     pub(crate) is_private: bool,
     pub(crate) counters: Counters,
     /// Present while its traffic is compared with that of other endpoints.
-    pub(super) membership: ArcSwapOption<Membership>,
+    membership: ArcSwapOption<Membership>,
+    /// Whether there is a membership. Every request reads this, which costs less than to load the membership.
+    is_member: AtomicBool,
+    pub(super) unanswered: Unanswered,
     /// The endpoint's host, if it is probed.
     host: ArcSwapOption<Host>,
     /// The endpoint is draining or removed, so the end of its last connection
@@ -95,12 +102,25 @@ impl Endpoint {
             is_private: listed.is_private,
             counters: Counters::default(),
             membership: ArcSwapOption::empty(),
+            is_member: AtomicBool::new(false),
+            unanswered: Unanswered::default(),
             host: ArcSwapOption::empty(),
             leaving: AtomicBool::new(false),
             drained: AtomicBool::new(false),
             idle: AtomicU64::new(0),
             events,
         }
+    }
+
+    pub(super) fn membership(&self) -> Option<Arc<Membership>> {
+        let is_member = self.is_member.load(Ordering::Relaxed);
+        is_member.then(|| self.membership.load_full())?
+    }
+
+    pub(super) fn set_membership(&self, membership: Option<Membership>) {
+        self.is_member
+            .store(membership.is_some(), Ordering::Relaxed);
+        self.membership.store(membership.map(Arc::new));
     }
 
     pub(crate) fn active(&self) -> u64 {
@@ -219,6 +239,7 @@ pub(crate) struct Lease {
     proxy_protocol: Option<proxy::Version>,
     port: Arc<Counters>,
     begun: Instant,
+    mark: Mark,
 }
 
 impl Lease {
@@ -237,6 +258,7 @@ impl Lease {
             proxy_protocol,
             port,
             begun: Instant::now(),
+            mark: Mark::default(),
         }
     }
 
@@ -256,7 +278,7 @@ impl Lease {
 
     pub(crate) fn count_connected(&self) {
         let took = self.begun.elapsed();
-        self.endpoint.compare_connection();
+        self.endpoint.compare_connection(&self.mark, &self.port);
         for counters in [&self.endpoint.counters, &*self.port] {
             counters.connections.fetch_add(1, Ordering::Relaxed);
             counters.connect_times.count(took);
@@ -272,6 +294,7 @@ impl Lease {
     }
 
     pub(crate) fn count_moved(&self, moved: Moved) {
+        self.mark.note_moved(&self.endpoint, moved);
         for counters in [&self.endpoint.counters, &*self.port] {
             counters.add(moved);
         }
@@ -280,6 +303,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        self.mark.clear(&self.endpoint);
         self.port.active.fetch_sub(1, Ordering::SeqCst);
         self.endpoint.counters.active.fetch_sub(1, Ordering::SeqCst);
         self.endpoint.tell_if_drained();

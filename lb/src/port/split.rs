@@ -12,14 +12,19 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use super::{Endpoint, Finished, Port, state::Choice};
+use super::{
+    Endpoint, Finished, Port,
+    endpoint::Counters,
+    state::Choice,
+    watch::{LONG, Mark, Watched},
+};
 use crate::{
     random::random,
     select::EndpointKey,
-    table::{GroupCounts, Listener, Policy, Split, SplitCounts},
+    table::{GroupCounts, Listener, Policy, Protocol, Split, SplitCounts},
 };
 
 /// The splits of the current table.
@@ -46,6 +51,7 @@ struct Tally {
     errors: AtomicU64,
     timed: AtomicU64,
     slower: [AtomicU64; GroupCounts::BOUNDS_MS.len()],
+    watched: Watched,
 }
 
 /// Where the traffic of an endpoint is counted.
@@ -117,6 +123,7 @@ impl Tally {
             errors: read(&self.errors),
             timed: read(&self.timed),
             slower: self.slower.iter().map(read).collect(),
+            answers: Some(self.watched.read(Instant::now())),
         }
     }
 
@@ -132,6 +139,14 @@ impl Tally {
 }
 
 impl Membership {
+    pub(super) fn watched(&self) -> &Watched {
+        &self.tally().watched
+    }
+
+    pub(super) fn is_timed(&self) -> bool {
+        self.round.is_timed.load(Ordering::Relaxed)
+    }
+
     fn tally(&self) -> &Tally {
         match self.is_new {
             true => &self.round.new,
@@ -170,7 +185,7 @@ impl Port {
                 is_new: *is_new,
                 is_http,
             });
-            tracked.endpoint.membership.store(membership.map(Arc::new));
+            tracked.endpoint.set_membership(membership);
         }
         let percent = percent.filter(|_| is_mixed);
         choice.groups = percent.map(|percent| Groups { percent, new, old });
@@ -196,18 +211,24 @@ impl Choice {
 }
 
 impl Endpoint {
-    pub(super) fn compare_connection(&self) {
-        if let Some(membership) = &*self.membership.load()
+    pub(super) fn compare_connection(&self, mark: &Mark, port: &Counters) {
+        if let Some(membership) = self.membership()
             && !membership.is_http
         {
             count(&membership.tally().requests);
+            // Some protocols have no answers.
+            if self.listen.protocol == Protocol::Tcp
+                && port.bytes_to_client.load(Ordering::Relaxed) > 0
+            {
+                mark.set(self);
+            }
         }
     }
 
     /// Counts a refused connect. One without an answer is not counted: it says more about the host than about the
     /// program.
     pub(crate) fn compare_refusal(&self) {
-        if let Some(membership) = &*self.membership.load() {
+        if let Some(membership) = self.membership() {
             count(&membership.tally().requests);
             count(&membership.tally().errors);
         }
@@ -215,7 +236,7 @@ impl Endpoint {
 
     /// Counts a connection that the endpoint has reset. With HTTP, the request that fails is counted instead.
     pub(crate) fn compare_reset(&self) {
-        if let Some(membership) = &*self.membership.load()
+        if let Some(membership) = self.membership()
             && !membership.is_http
         {
             count(&membership.tally().errors);
@@ -224,8 +245,7 @@ impl Endpoint {
 
     /// Counts a request. If its client has left, the time until then still shows whether it was slow.
     pub(super) fn compare_request(&self, finished: Finished) {
-        let membership = self.membership.load();
-        let Some(membership) = &*membership else {
+        let Some(membership) = self.membership() else {
             return;
         };
         let tally = membership.tally();
@@ -233,7 +253,10 @@ impl Endpoint {
         if finished.has_failed || finished.status.is_some_and(|status| status >= 500) {
             count(&tally.errors);
         }
-        if membership.round.is_timed.load(Ordering::Relaxed) {
+        if finished.latency >= LONG {
+            tally.watched.count_held();
+        }
+        if membership.is_timed() {
             tally.time(finished.latency);
         }
     }
@@ -311,6 +334,38 @@ mod tests {
         let splits = Splits::default().next(&[split(1, 25)]);
         connect(&port(&["new"], "round_robin", &splits), 10);
         assert_eq!(splits.counts()[0].new.requests, 0);
+    }
+
+    #[test]
+    fn only_a_long_wait_counts_and_only_in_the_round_of_its_start() {
+        for (is_timed, abandoned) in [(true, 2), (false, 1)] {
+            let splits = Splits::default().next(&[Split {
+                is_timed,
+                ..split(1, 100)
+            }]);
+            let lease = port(&["new"], "round_robin", &splits)
+                .choose(&[], || None)
+                .unwrap();
+            let ago = |seconds| Instant::now() - Duration::from_secs(seconds);
+            let open = [0, 1, 6].map(|seconds| lease.endpoint().watch(ago(seconds)));
+            let read = |splits: &Splits| {
+                let answers = splits.counts()[0].new.answers.unwrap();
+                [answers.pending, answers.waiting, answers.abandoned]
+            };
+            assert_eq!(read(&splits), [2, 1, 0]);
+            assert_eq!(read(&splits.next(&[split(2, 100)])), [0; 3]);
+            lease.endpoint().set_membership(None);
+            assert!(lease.endpoint().watch(ago(0)).is_none());
+            drop(open);
+            assert_eq!(read(&splits), [0, 0, abandoned]);
+        }
+    }
+
+    #[test]
+    fn the_counts_of_an_older_balancer_have_no_answers() {
+        let counts = json!({"requests": 1, "errors": 0, "timed": 0, "slower": []});
+        let counts: GroupCounts = serde_json::from_value(counts).unwrap();
+        assert_eq!(counts.answers, None);
     }
 
     #[test]

@@ -44,6 +44,26 @@ pub struct GroupCounts {
     pub timed: u64,
     /// How many of these took longer than each of [`GroupCounts::BOUNDS_MS`].
     pub slower: Vec<u64>,
+    /// `None` from a balancer of version 0.2.0.
+    #[serde(default)]
+    pub answers: Option<Answers>,
+}
+
+/// What has become of the requests that began in a round, except errors. `port/watch.rs` has the times.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Answers {
+    /// Answers that have begun, with a status below 400.
+    pub good: u64,
+    /// The same with 4xx.
+    pub rejected: u64,
+    /// The client has left after a long wait.
+    pub abandoned: u64,
+    /// Open for a long time without an answer.
+    pub waiting: u64,
+    /// Open for a short time.
+    pub pending: u64,
+    /// HTTP requests that have ended in this round after a long wait, whenever they began.
+    pub held: u64,
 }
 
 impl GroupCounts {

@@ -5,6 +5,7 @@ mod handshakes;
 mod limits;
 mod requests;
 mod routes;
+mod splits;
 
 use std::{io, net::SocketAddr, sync::Arc};
 
