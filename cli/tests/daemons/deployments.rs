@@ -1,6 +1,7 @@
 //! Deployments of stacks as a pipeline sees them: exit codes, retries, the history and rollbacks.
 
 mod history;
+mod releases;
 
 use std::fs;
 use std::path::PathBuf;

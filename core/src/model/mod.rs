@@ -123,7 +123,7 @@ pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol};
 pub use problem::{Closed, DiskUser, Impairment, NodeProblem, Place, Problem, ProblemKind};
 pub use reach::{ClosedPort, Probed, Reach};
-pub use release::{Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
+pub use release::{Answers, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
 pub use resources::{ResourceRequirements, Resources};
 pub use restoration::{LostVolume, Restoration, Returning};
 pub use route::PortRoute;

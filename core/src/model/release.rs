@@ -78,6 +78,31 @@ pub struct Served {
     pub timed: u64,
     /// How many of these took longer than [`Served::bound_ms`] of each position. Missing numbers are zero.
     pub slower: Vec<u64>,
+    /// `None` from balancers of version 0.2.0, and before schema 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answers: Option<Answers>,
+}
+
+/// What has become of the requests that began in a round, except errors. On a Layer-4 port, the first bytes of a client
+/// are its request. `lb/src/port/watch.rs` has the times.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Answers {
+    /// Answers that have begun, with a status below 400.
+    pub good: u64,
+    /// The same with 4xx.
+    pub rejected: u64,
+    /// The client has left after a long wait.
+    pub abandoned: u64,
+    /// Open for a long time without an answer.
+    pub waiting: u64,
+    /// Open for a short time.
+    pub pending: u64,
+    /// HTTP requests that have ended in this round after a long wait, whenever they began. In [`Release::before`], always
+    /// those of the old version.
+    pub held: u64,
+    /// How long the round lasted. Only [`Release::before`] records it.
+    pub span_ms: u64,
 }
 
 /// A change of a release that keeps both versions.
@@ -138,13 +163,44 @@ impl Served {
         self.slower.get(position).copied().unwrap_or(0)
     }
 
+    pub(crate) fn answers(&self) -> Answers {
+        self.answers.unwrap_or_default()
+    }
+
     fn add(&mut self, other: &Self) {
+        if let Some(answers) = other.answers {
+            self.answers.get_or_insert_default().add(answers);
+        }
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);
         self.timed = self.timed.saturating_add(other.timed);
         let sum = |at| self.slower_than(at).saturating_add(other.slower_than(at));
         let sums = (0..Self::BOUNDS).map(sum);
         self.slower = sums.take_while(|&count| count > 0).collect();
+    }
+}
+
+impl Answers {
+    pub(crate) fn answered(self) -> u64 {
+        self.good.saturating_add(self.rejected)
+    }
+
+    pub(crate) fn unanswered(self) -> u64 {
+        self.abandoned.saturating_add(self.waiting)
+    }
+
+    /// The requests that say something about their version.
+    pub(crate) fn known(self) -> u64 {
+        self.answered().saturating_add(self.unanswered())
+    }
+
+    fn add(&mut self, other: Self) {
+        self.good = self.good.saturating_add(other.good);
+        self.rejected = self.rejected.saturating_add(other.rejected);
+        self.abandoned = self.abandoned.saturating_add(other.abandoned);
+        self.waiting = self.waiting.saturating_add(other.waiting);
+        self.pending = self.pending.saturating_add(other.pending);
+        self.held = self.held.saturating_add(other.held);
     }
 }
 

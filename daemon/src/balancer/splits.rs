@@ -1,7 +1,7 @@
 //! Converts the shares of releases for the balancer, and its counts for the managers.
 
 use swarmlet_core::endpoints::Split;
-use swarmlet_core::model::{ReleaseCounts, Served, ServiceId, TaskId, Version};
+use swarmlet_core::model::{Answers, ReleaseCounts, Served, ServiceId, TaskId, Version};
 use swarmlet_core::release::Counted;
 use swarmlet_lb::status::Summary;
 use swarmlet_lb::table::{self, GroupCounts};
@@ -49,6 +49,15 @@ fn served(counts: &GroupCounts) -> Served {
         errors: counts.errors,
         timed: counts.timed,
         slower: counts.slower.clone(),
+        answers: counts.answers.map(|answers| Answers {
+            good: answers.good,
+            rejected: answers.rejected,
+            abandoned: answers.abandoned,
+            waiting: answers.waiting,
+            pending: answers.pending,
+            held: answers.held,
+            span_ms: 0,
+        }),
     }
 }
 

@@ -104,6 +104,7 @@ pub(super) async fn one(
             let (service, spec) = control.changed_service(state, &request, &images)?;
             warnings.extend(images.warnings);
             warnings.extend(data_warnings::two_writers(&spec));
+            warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
             if spec.labels.contains_key(NAMESPACE_LABEL) {
                 let builds = foreign_builds(state, &service.spec, &spec).into_iter();
                 warnings.extend(builds.map(|text| format!("warning: {text}")));

@@ -46,6 +46,7 @@ impl ControlService {
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
         warnings.extend(data_warnings::two_writers(&spec));
+        warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
         warnings.extend(ports::warnings(state, &spec));
         Ok((spec, warnings))
     }

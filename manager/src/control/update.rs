@@ -30,6 +30,7 @@ impl ControlService {
             let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
             let mut warnings = ports::warnings(state, &spec);
             warnings.extend(data_warnings::two_writers(&spec));
+            warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),

@@ -95,6 +95,10 @@ const LATER: &[(u32, &Path)] = &[
     // deployments and staged
     (2, &[900]),
     (2, &[901]),
+    // `answers` of counts.new, counts.old and before, in services.update_status.release
+    (3, &[4, 9, 380, 7, 1, 5]),
+    (3, &[4, 9, 380, 7, 2, 5]),
+    (3, &[4, 9, 380, 9, 5]),
     // deployments.provenance and images.built_by
     (3, &[900, 30]),
     (3, &[230, 6]),

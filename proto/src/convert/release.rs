@@ -1,7 +1,7 @@
 //! Converts the progress of canary and blue-green updates, their shares and their counts.
 
 use swarmlet_core::endpoints::Split;
-use swarmlet_core::model::{Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
+use swarmlet_core::model::{Answers, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
 use swarmlet_core::release::Counted;
 
 use super::field::{mirrored, nested, record};
@@ -24,9 +24,19 @@ record!(Served {
     requests,
     errors,
     timed,
-    slower
+    slower,
+    answers
+});
+record!(Answers {
+    good,
+    rejected,
+    abandoned,
+    waiting,
+    pending,
+    held,
+    span_ms
 });
 record!(ReleaseStep { expected, phase, percent, is_warm, counts, message; service = service_id });
 record!(Split { round, percent, is_timed; service = service_id, new = new_task_ids, old = old_task_ids });
 record!(Counted { round, counts; service = service_id });
-nested!(Release, ReleaseCounts, Served);
+nested!(Answers, Release, ReleaseCounts, Served);

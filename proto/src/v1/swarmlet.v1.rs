@@ -2949,6 +2949,26 @@ pub struct Served {
     pub timed: u64,
     #[prost(uint64, repeated, tag = "4")]
     pub slower: ::prost::alloc::vec::Vec<u64>,
+    /// Absent from balancers of version 0.2.0, and in the state before schema 3.
+    #[prost(message, optional, tag = "5")]
+    pub answers: ::core::option::Option<Answers>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Answers {
+    #[prost(uint64, tag = "1")]
+    pub good: u64,
+    #[prost(uint64, tag = "2")]
+    pub rejected: u64,
+    #[prost(uint64, tag = "3")]
+    pub abandoned: u64,
+    #[prost(uint64, tag = "4")]
+    pub waiting: u64,
+    #[prost(uint64, tag = "5")]
+    pub pending: u64,
+    #[prost(uint64, tag = "6")]
+    pub held: u64,
+    #[prost(uint64, tag = "7")]
+    pub span_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseStep {

@@ -1,4 +1,4 @@
-//! Decides from counts whether the new version is worse than the old one.
+//! Decides from counts whether the new version has more errors or slow answers than the old one.
 //!
 //! If both versions are equally good, a bad request belongs to the new one with the probability `w`, its share of the
 //! requests. If the new one is `r` times as bad, that probability is `wr / (wr + 1 - w)`. The test takes the ratio of the
@@ -32,16 +32,24 @@ pub(super) const SAMPLE: u64 = 20;
 /// In what the new version looks worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Finding {
-    /// The time that slow requests exceed; `None` if the bad requests are errors.
-    slow_ms: Option<u64>,
-    new: Part,
-    old: Part,
+    pub(super) fault: Fault,
+    pub(super) new: Part,
+    pub(super) old: Part,
+}
+
+/// What makes a request a bad one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    Errors,
+    Slowness { ms: u64 },
+    Silence,
+    Rejections,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Part {
-    bad: u64,
-    all: u64,
+pub(super) struct Part {
+    pub(super) bad: u64,
+    pub(super) all: u64,
 }
 
 /// What proves that the new version is worse, if anything does.
@@ -53,7 +61,7 @@ pub fn judge(new: &Served, old: &Served) -> Option<Finding> {
 /// In what the new version is more than twice as bad, which may still be chance.
 pub(super) fn suspicions(new: &Served, old: &Served) -> impl Iterator<Item = Finding> {
     let errors = Finding {
-        slow_ms: None,
+        fault: Fault::Errors,
         new: Part::of(new.errors, new.requests),
         old: Part::of(old.errors, old.requests),
     };
@@ -67,7 +75,9 @@ fn slowness(new: &Served, old: &Served) -> Option<Finding> {
     let is_usual = |position: &usize| old.slower_than(*position) <= old.timed / SAMPLE;
     let position = (0..Served::BOUNDS - 1).find(is_usual)? + 1;
     let found = Finding {
-        slow_ms: Some(Served::bound_ms(position)),
+        fault: Fault::Slowness {
+            ms: Served::bound_ms(position),
+        },
         new: Part::of(new.slower_than(position), new.timed),
         old: Part::of(old.slower_than(position), old.timed),
     };
@@ -95,18 +105,21 @@ impl Finding {
     /// Whether the new version fails so often that it must not be promoted, although it had too few requests for
     /// certainty.
     pub(super) fn is_glaring(&self) -> bool {
-        self.slow_ms.is_none() && self.new.bad >= 2 && self.new.rate() >= 0.5 && self.old.all > 0
+        self.fault == Fault::Errors
+            && self.new.bad >= 2
+            && self.new.rate() >= 0.5
+            && self.old.all > 0
     }
 }
 
 impl Part {
     /// A connection of an earlier round may be reset in this one.
-    fn of(bad: u64, all: u64) -> Self {
+    pub(super) fn of(bad: u64, all: u64) -> Self {
         let bad = bad.min(all);
         Self { bad, all }
     }
 
-    fn rate(self) -> f64 {
+    pub(super) fn rate(self) -> f64 {
         self.bad as f64 / self.all.max(1) as f64
     }
 
@@ -120,9 +133,11 @@ impl Part {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (new, old) = (self.new, self.old);
-        match self.slow_ms {
-            None => write!(f, "the new version fails")?,
-            Some(ms) => write!(f, "the new version needs more than {ms} ms for")?,
+        match self.fault {
+            Fault::Errors => write!(f, "the new version fails")?,
+            Fault::Silence => write!(f, "the new version does not answer")?,
+            Fault::Rejections => write!(f, "the new version returns a status of 4xx for")?,
+            Fault::Slowness { ms } => write!(f, "the new version needs more than {ms} ms for")?,
         }
         write!(
             f,

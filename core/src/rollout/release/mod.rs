@@ -13,16 +13,13 @@
 //! | the tasks of both versions | `orchestrator/side_by_side.rs` |
 //! | shares in the routing table | `endpoints/split.rs` |
 //! | the choice of a version for each request, and the counts | `lb/src/port/split.rs` |
-//! | phases | this file |
-//! | whether counts prove anything | `evidence.rs` |
+//! | requests that are still open | `lb/src/port/watch.rs` |
+//! | phases | this file, `comparison.rs` |
+//! | whether counts prove anything | `evidence.rs` for errors and slowness, `answers.rs` for silence and 4xx |
 //!
 //! Each balancer counts from the start of a *round*, which lasts as long as the shares stay the same. Nodes report these
 //! totals, so a lost or repeated report does no harm. The leader judges their sum, and records it in the state from time
 //! to time, for people. Such a record keeps the version of the service, so it never makes a client's update stale.
-//!
-//! Blue-green has no old traffic to compare with, so it compares with the time before the switch. That cannot tell a bad
-//! version from an outage that began later. A suspicion therefore returns the traffic to the old tasks, which protects the
-//! clients at once. If the old tasks fail as well, the switch is made again, and the bake time starts anew.
 //!
 //! # Invariants
 //!
@@ -37,6 +34,7 @@
 //! |---|---|
 //! | the leader stops | shares and counting continue. The next leader gets all totals again, and ends no phase by time in its first [`REPORTS_ARRIVE`]. |
 //! | a balancer dies, or a node is lost | its counts are missing; the others remain a fair sample |
+//! | a balancer of 0.2.0 reports no answers | silence and 4xx are judged by the other balancers |
 //! | a node is cut off from the managers | it keeps its last shares. Its counts belong to their round, and to no later one. |
 //! | the host of a task is lost | the task is replaced with its version. Unanswered connects do not count. |
 //! | a new task fails at its start, or does not become ready | rollback, for every failure action |
@@ -47,6 +45,8 @@
 //! | no task of the old version runs | there is no release, so that a fix goes out at once |
 //! | `service promote` is repeated | nothing changes |
 
+mod answers;
+mod comparison;
 pub mod evidence;
 mod message;
 #[cfg(test)]
@@ -63,8 +63,11 @@ use crate::model::{
     UpdateState, UpdateStatus, Version,
 };
 use crate::orchestrator::side_by_side::ready_slots;
+use crate::rules;
 use crate::state::State;
 
+use message::Remark;
+pub use message::unseen_statuses;
 pub(crate) use message::warning;
 
 /// How long a new leader waits for the counts of all nodes.
@@ -73,17 +76,6 @@ pub const REPORTS_ARRIVE: Duration = Duration::from_secs(5);
 /// The shortest and the longest time between two records of the counts. Each is a log entry, and a line in a user's log,
 /// so they become rarer as a phase lasts.
 const RECORD_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(15));
-
-/// How long the old tasks of blue-green get to show that they fail as well.
-const CHECK_FOR: Duration = Duration::from_secs(30);
-
-/// With this many errors of the old tasks, a check may end early. Fewer may be chance, and would excuse a bad version for the
-/// rest of its bake time.
-const EXCUSING_ERRORS: u64 = 10;
-
-/// The old version of blue-green may have had no requests in the seconds before the switch. It is credited with good ones
-/// up to this number. That happens only once: after a check, it would switch a quiet service back and forth for ever.
-const LEAST_REFERENCE: u64 = 200;
 
 /// The number of restarts that end a release at once. Tasks that fail for a common cause do so one after the other, so
 /// fewer of them prove nothing yet.
@@ -189,6 +181,10 @@ impl<'a> Case<'a> {
                 counts.add(&one.counts);
             }
         }
+        for served in [&mut counts.new, &mut counts.old] {
+            // An older manager would drop them from the state.
+            served.answers = rules::is_in_force(state, 3).then(|| served.answers());
+        }
         let is_informed = heard.leader_for >= REPORTS_ARRIVE;
         let total = |of: &ReleaseCounts| of.new.requests.saturating_add(of.old.requests);
         if !is_informed && total(&counts) < total(&release.counts) {
@@ -262,48 +258,6 @@ impl<'a> Case<'a> {
         ))
     }
 
-    fn baking(&self) -> Next {
-        let is_blue_green = self.release.is_blue_green();
-        let old = match is_blue_green {
-            true => &self.release.before,
-            false => &self.counts.old,
-        };
-        let bake = self.service.spec.release.bake();
-        let waits = self.is_manual() && !is_blue_green;
-        let is_over = self.is_informed && self.age() >= bake && !waits;
-        let mut suspicions = evidence::suspicions(&self.counts.new, old);
-        let glaring = suspicions.find(|found| is_over && found.is_glaring());
-        match evidence::judge(&self.counts.new, old).or(glaring) {
-            Some(_) if is_blue_green => return Ok(Some(ReleasePhase::Checking)),
-            Some(finding) => return Err(finding.to_string()),
-            None if !is_over => return Ok(None),
-            None => {}
-        }
-        self.restarts(MAX_RESTARTS - 1)?;
-        match self.is_ready() {
-            true => Ok(Some(ReleasePhase::Promoted)),
-            false => self.wait_for_tasks(bake),
-        }
-    }
-
-    /// Only the old version's own bad requests excuse the new one.
-    fn checking(&self) -> Next {
-        let (new, old) = (&self.release.before, &self.counts.old);
-        let is_over = self.is_informed && self.age() >= CHECK_FOR;
-        let suspicion = evidence::suspicions(new, old).next();
-        match evidence::judge(new, old)
-            .or(suspicion.filter(|found| is_over && found.is_one_sided()))
-        {
-            Some(finding) => Err(finding.to_string()),
-            None if is_over && old.timed < evidence::SAMPLE && new.errors == 0 => {
-                Err("the new version answers more slowly than the old one did".to_owned())
-            }
-            None if !is_over && (suspicion.is_some() || old.errors < EXCUSING_ERRORS) => Ok(None),
-            None if self.is_ready() => Ok(Some(ReleasePhase::Baking)),
-            None => self.wait_for_tasks(CHECK_FOR),
-        }
-    }
-
     /// Fails if new tasks have ended this often, and more than three times as often as old ones, for each task.
     fn restarts(&self, limit: u32) -> Result<(), String> {
         let (new, old) = (self.release.new_restarts, self.release.old_restarts);
@@ -368,38 +322,41 @@ impl<'a> Case<'a> {
     fn is_news(&self) -> bool {
         let (release, (least, most)) = (self.release, RECORD_EVERY);
         let is_due = self.now.since(release.counted_at) >= (self.age() / 10).clamp(least, most);
-        let message = || message::of(self.service, release.phase, release.percent, &self.counts);
         let has_changed = match self.counts == release.counts {
-            true => message() != self.status.message,
+            true => self.message(release.phase, release.percent) != self.status.message,
             false => is_due,
         };
         has_changed || self.is_warm() != release.is_warm
     }
 
-    fn step(&self, phase: ReleasePhase, percent: u32) -> Command {
+    fn message(&self, phase: ReleasePhase, percent: u32) -> String {
         let is_same = (phase, percent) == (self.release.phase, self.release.percent);
-        let none = ReleaseCounts::default();
-        let shown = match is_same || phase == ReleasePhase::Promoted {
-            true => &self.counts,
-            false => &none,
-        };
-        let mut counts = self.counts.clone();
-        let is_first = matches!(
-            self.release.phase,
-            ReleasePhase::Starting | ReleasePhase::Offered
-        );
-        // An old version that has failed repeatedly gets no credit.
-        if is_first && phase == ReleasePhase::Baking && counts.old.errors < EXCUSING_ERRORS / 2 {
-            counts.old.requests = counts.old.requests.max(LEAST_REFERENCE);
+        if !is_same && phase != ReleasePhase::Promoted {
+            return message::of(
+                self.service,
+                phase,
+                percent,
+                &ReleaseCounts::default(),
+                None,
+            );
         }
+        let remark = match phase {
+            ReleasePhase::Baking | ReleasePhase::Promoted if self.is_cure() => Some(Remark::Cure),
+            ReleasePhase::Baking if self.is_in_overtime() => Some(Remark::Overtime),
+            _ => None,
+        };
+        message::of(self.service, phase, percent, &self.counts, remark)
+    }
+
+    fn step(&self, phase: ReleasePhase, percent: u32) -> Command {
         Command::StepRelease(Box::new(ReleaseStep {
             service: self.service.id.clone(),
             expected: self.service.version,
             phase,
             percent,
             is_warm: self.is_warm(),
-            counts,
-            message: message::of(self.service, phase, percent, shown),
+            counts: self.recorded(phase),
+            message: self.message(phase, percent),
         }))
     }
 

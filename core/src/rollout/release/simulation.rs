@@ -1,15 +1,19 @@
 //! Releases under random traffic. Three balancers follow the real table, their reports are late or lost, and the leader
 //! changes. `PROPTEST_RNG_SEED` chooses the first seed, and `PROPTEST_CASES` their number. `--nocapture` shows the figures.
 
+mod answers;
+mod balancer;
+
 use std::ops::Range;
 use std::time::Duration;
 
+use self::balancer::{Balancer, Request};
+use super::advance;
 use super::tests::{BAKE, Edit, Rig, blue_green, canary};
-use super::{Counted, advance};
 use crate::apply::apply;
 use crate::command::Proposal;
-use crate::endpoints::{self, Split};
-use crate::model::{ReleaseCounts, ReleasePhase, Served, Version};
+use crate::endpoints;
+use crate::model::{ReleasePhase, Version};
 use crate::random::Random;
 use crate::testing::service_id;
 
@@ -39,76 +43,49 @@ const fn failing(errors_per_mille: u64) -> Quality {
 /// How the new and the old version answers, by the time for which the new one has had traffic.
 type Versions<'a> = &'a dyn Fn(Duration) -> [Quality; 2];
 
+/// The requests that begin in a tick.
+type Clients<'a> = &'a dyn Fn(Moment, &mut Random) -> Vec<Request>;
+
+#[derive(Clone, Copy)]
+struct Moment {
+    /// Counted from a random time before the release.
+    tick: u64,
+    /// For how long the new version has had traffic.
+    time: Duration,
+    /// The number of open requests.
+    open: usize,
+}
+
 struct Outcome {
     seed: u64,
     is_taken_back: bool,
     /// The number of requests that the new version got.
     requests: u64,
+    /// From the first of them to the verdict.
+    time: Duration,
+    reason: String,
 }
 
-struct Balancer {
-    /// A balancer gets each table one tick late.
-    split: Split,
-    counts: ReleaseCounts,
-    reported: Option<Counted>,
-}
-
-impl Balancer {
-    /// Serves a request, and returns whether the new version got it.
-    fn serve(&mut self, [new, old]: [Quality; 2], random: &mut Random) -> bool {
-        let is_new = random.below(100) < u64::from(self.split.percent);
-        let (served, quality) = match is_new {
-            true => (&mut self.counts.new, new),
-            false => (&mut self.counts.old, old),
-        };
-        served.requests += 1;
-        served.errors += u64::from(random.below(1000) < quality.errors_per_mille);
-        if self.split.is_timed {
-            // One request in 25 takes eight times as long.
-            let ms = quality.ms * if random.below(25) == 0 { 8 } else { 1 };
-            served.timed += 1;
-            served.slower.resize(Served::BOUNDS, 0);
-            for (position, count) in served.slower.iter_mut().enumerate() {
-                *count += u64::from(ms > Served::bound_ms(position));
-            }
-        }
-        is_new
-    }
-
-    fn report(&mut self) {
-        self.reported = Some(Counted {
-            service: self.split.service.clone(),
-            round: self.split.round,
-            counts: self.counts.clone(),
-        });
-    }
-
-    fn follow(&mut self, split: &Split) {
-        if self.split.round != split.round {
-            self.counts = ReleaseCounts::default();
-            self.split.clone_from(split);
-        }
-        self.split.is_timed = split.is_timed;
-    }
-}
-
-/// Runs a release until its verdict, with this many requests in each tick. The scenarios of `tests.rs` check the invariants,
-/// which would take most of the time here.
-fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
+/// Runs a release until its verdict, with `outdated` balancers of version 0.2.0. The scenarios of `tests.rs` check the
+/// invariants of the state, which would take most of the time here.
+fn play(start: &Rig, seed: u64, outdated: usize, clients: Clients<'_>) -> Outcome {
     let mut random = Random::new(seed);
     let (mut state, mut now) = (start.world.state.clone(), start.world.now);
     let (id, mut heard) = (service_id(1), start.heard.clone());
     let mut table = endpoints::derive(&state);
-    let mut balancers = [0, 1, 2].map(|_| Balancer {
-        split: table.splits[0].clone(),
-        counts: ReleaseCounts::default(),
-        reported: None,
-    });
+    let mut balancers = [0, 1, 2].map(|at| Balancer::new(at >= outdated));
     let (mut requests, mut time) = (0, Duration::ZERO);
-    for _ in 0..100 * BAKE.as_secs() {
-        for _ in 0..rate {
+    // Long polls and streams are open when the release begins.
+    let first = 240 + random.below(240);
+    for tick in first - 240..100 * BAKE.as_secs() {
+        let open = balancers.iter().map(Balancer::open).sum();
+        for request in clients(Moment { tick, time, open }, &mut random) {
             let balancer = &mut balancers[usize::try_from(random.below(3)).unwrap()];
-            requests += u64::from(balancer.serve(versions(time), &mut random));
+            requests += u64::from(balancer.serve(request, &mut random));
+        }
+        balancers.iter_mut().for_each(Balancer::tick);
+        if tick < first {
+            continue;
         }
         let release = state.service(&id).unwrap().release().unwrap();
         if !release.is_undecided() {
@@ -116,6 +93,8 @@ fn play(start: &Rig, seed: u64, rate: u64, versions: Versions<'_>) -> Outcome {
                 seed,
                 is_taken_back: release.phase == ReleasePhase::Withdrawn,
                 requests,
+                time,
+                reason: release.reason.clone(),
             };
         }
         let shares = &table.splits[0];
@@ -164,7 +143,11 @@ fn releases() -> usize {
 fn outcomes(edit: Edit, rate: u64, versions: Versions<'_>) -> Vec<Outcome> {
     let mut start = Rig::new(edit);
     start.run(1);
-    let outcomes = seeds().map(|seed| play(&start, seed, rate, versions));
+    let clients = |at: Moment, random: &mut Random| {
+        let requests = (0..rate).map(|_| Request::to(versions(at.time), random));
+        requests.collect()
+    };
+    let outcomes = seeds().map(|seed| play(&start, seed, 0, &clients));
     outcomes.collect()
 }
 

@@ -1,3 +1,5 @@
+mod answers;
+
 use super::*;
 use crate::endpoints::{self, EndpointState};
 use crate::model::{
@@ -240,11 +242,9 @@ fn few_requests_are_said_to_be_few_unless_most_of_them_failed() {
     );
     rig.run(100);
     assert_eq!(rig.images(), "2222");
-    assert!(
-        warning(rig.service())
-            .unwrap()
-            .contains("it got 2, and needs 30")
-    );
+    assert!(warning(rig.service()).unwrap().contains(
+        "(2 of 30): check that it works, or go back with `swarmlet service rollback web`"
+    ));
 
     let mut rig = Rig::ready(canary);
     rig.count((2, 2), (0, 5));
@@ -515,6 +515,7 @@ fn answers_count_as_slow_from_twice_the_usual_time() {
         errors: 0,
         timed: 100,
         slower: slower.to_vec(),
+        answers: None,
     };
     let check = |new: &[u64], old: &[u64]| {
         evidence::judge(&served(new), &served(old)).map(|found| found.to_string())

@@ -81,7 +81,7 @@ fn a_good_canary(cluster: &Cluster) -> Result<()> {
         cluster,
         "service update --detach --env-add VERSION=2 --update-canary 40% --update-promote manual web",
     )?;
-    wait_for_status(cluster, "canary: 40 % of connections")?;
+    wait_for_status(cluster, "40 % of connections")?;
     wait_for_others(cluster, &old, true)?;
     kill_the_leader(cluster)?;
     for host in 0..3 {
@@ -164,7 +164,7 @@ fn containers_get_the_share_and_a_failing_canary_is_taken_back() -> Result<()> {
     )?;
 
     run(&cluster, "service update --detach --env-add VERSION=2 web")?;
-    wait_for_status(&cluster, "canary: 25 % of requests")?;
+    wait_for_status(&cluster, "25 % of requests")?;
     let host = &cluster.hosts[1];
     let client = container(host, "client")?;
     let count = |requests: &str| {

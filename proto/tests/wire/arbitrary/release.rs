@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use swarmlet_core::endpoints::Split;
-use swarmlet_core::model::{Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
+use swarmlet_core::model::{Answers, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
 
 use super::{one_of, service_id, task_id, text, timestamp, version};
 
@@ -19,12 +19,27 @@ fn phase() -> impl Strategy<Value = ReleasePhase> {
 }
 
 fn served() -> impl Strategy<Value = Served> {
-    let values = (any::<[u64; 3]>(), vec(any::<u64>(), 0..3));
-    values.prop_map(|([requests, errors, timed], slower)| Served {
+    let values = (
+        any::<[u64; 3]>(),
+        vec(any::<u64>(), 0..3),
+        any::<Option<[u64; 7]>>(),
+    );
+    values.prop_map(|([requests, errors, timed], slower, answers)| Served {
         requests,
         errors,
         timed,
         slower,
+        answers: answers.map(
+            |[good, rejected, abandoned, waiting, pending, held, span_ms]| Answers {
+                good,
+                rejected,
+                abandoned,
+                waiting,
+                pending,
+                held,
+                span_ms,
+            },
+        ),
     })
 }
 
