@@ -68,7 +68,25 @@ pub(crate) struct Failed {
 }
 
 impl Failed {
-    pub(crate) fn of(failure: &Failure) -> Self {
+    /// The other failures of `reports` follow the main one, so that the first line has the cause.
+    pub(crate) fn of(failure: &Failure, reports: &[Report]) -> Self {
+        let (main, others): (Vec<&Report>, Vec<&Report>) = reports
+            .iter()
+            .partition(|one| one.progress.name == failure.service);
+        let cause = main
+            .into_iter()
+            .find_map(Report::failure)
+            .map(|it| format!(": {}", it.reason))
+            .unwrap_or_default();
+        let others = others.into_iter().filter_map(Report::failure);
+        let others = others.filter(|other| !failure.reason.ends_with(&other.reason));
+        let others = others.map(|other| {
+            other
+                .reason
+                .strip_suffix(&cause)
+                .unwrap_or(&other.reason)
+                .to_owned()
+        });
         let service = Some(&failure.service).filter(|name| !name.is_empty());
         let advice = service.map(|name| match failure.task {
             Some(_) => format!("`swarmlet service ps {name}` shows its tasks, and `swarmlet service logs {name}` their output."),
@@ -76,7 +94,7 @@ impl Failed {
         });
         Self {
             reason: failure.reason.clone(),
-            advice: advice.into_iter().collect(),
+            advice: others.chain(advice).collect(),
         }
     }
 }
@@ -138,7 +156,7 @@ pub(crate) async fn follow(
     let failure = first_failure(&answer.reports);
     explain(client, &answer.reports, failure).await;
     match failure {
-        Some(failure) => Err(Failed::of(failure).into()),
+        Some(failure) => Err(Failed::of(failure, &answer.reports).into()),
         None => Ok(Some(answer.reports)),
     }
 }
@@ -204,7 +222,7 @@ fn no_deployment() -> anyhow::Error {
     anyhow!(crate::client::missing("the deployment"))
 }
 
-/// Prints the warnings, the last lines of failed tasks, and the failures other than `main`, which becomes the error.
+/// Prints the warnings, and the last lines of failed tasks. `main` becomes the error.
 async fn explain(client: &Client, reports: &[Report], main: Option<&Failure>) {
     for warning in reports.iter().flat_map(|report| &report.warnings) {
         eprintln!("warning: {warning}");
@@ -222,14 +240,6 @@ async fn explain(client: &Client, reports: &[Report], main: Option<&Failure>) {
         .take(MAX_LOGS)
     {
         show_last(client, task).await;
-    }
-    for report in reports
-        .iter()
-        .filter(|one| one.progress.name != main.service)
-    {
-        if let Some(other) = report.failure().filter(|other| *other != main) {
-            eprintln!("Error: {}", other.reason);
-        }
     }
 }
 

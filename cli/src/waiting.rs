@@ -64,6 +64,13 @@ pub(crate) fn note_output() {
     waits().silent_since = Some(Instant::now());
 }
 
+/// Whether it is time for a line, for a caller that explains its wait itself.
+pub(crate) fn is_line_due() -> bool {
+    waits()
+        .silent_since
+        .is_some_and(|since| since.elapsed() >= SILENCE)
+}
+
 /// Turns the reports off.
 pub(crate) fn be_quiet() {
     waits().is_quiet = true;

@@ -315,6 +315,20 @@ pub enum Command {
         /// [`Service::spec_version`](crate::model::Service::spec_version) as the proposer saw it.
         expected: Version,
     },
+    /// Makes the change of a service that a deployment has held back.
+    OpenGate {
+        /// The service.
+        id: ServiceId,
+        /// The deployment, which must still run.
+        deployment: DeploymentId,
+    },
+    /// Gives a service the ports of its specification, and ends its former ones.
+    HandOver {
+        /// The service.
+        id: ServiceId,
+        /// Its version as the proposer saw it.
+        expected: Version,
+    },
     /// Starts or ends a run of a job with triggers, or records a due time that starts none.
     StepJob(crate::model::JobStep),
     /// Starts a rebalance: tasks of a service move to nodes that have fewer of them.

@@ -65,4 +65,5 @@ pub use tasks::{
     assignment, autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy,
     scheduler, triggers,
 };
+use traffic::handover;
 pub use traffic::{certificates, endpoints, networks, private_ports, redirects};

@@ -52,7 +52,7 @@ const OF_A_SPECIFICATION: [Always; 7] = [
 /// Services with the settings in effect.
 pub(crate) fn services_json(services: &[Service]) -> serde_json::Result<String> {
     let in_effect = |service: &Service| Service {
-        spec: service.spec.in_effect(),
+        spec: service.spec_with_orders().in_effect(),
         previous_spec: (service.previous_spec.as_ref()).map(|spec| Box::new(spec.in_effect())),
         ..service.clone()
     };

@@ -384,9 +384,10 @@ pub(crate) fn pretty_service(service: &Service, now: Timestamp) -> String {
         line(name, &value);
     }
     // Jobs have no update settings, because they are run again instead of updated.
+    let ordered = service.spec_with_orders();
     let configs = [
-        ("UpdateConfig:", &spec.update, " Update order:"),
-        ("RollbackConfig:", &spec.rollback, " Rollback order:"),
+        ("UpdateConfig:", &ordered.update, " Update order:"),
+        ("RollbackConfig:", &ordered.rollback, " Rollback order:"),
     ];
     for (title, config, order) in configs.into_iter().filter(|_| !spec.mode.is_job()) {
         line(title, "");

@@ -8,6 +8,7 @@ use swarmlet_core::verdict::{Report, Verdict};
 
 use super::lines;
 use crate::args::WaitFlags;
+use crate::waiting;
 
 /// What a line stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,9 +57,22 @@ impl Display {
 
     /// Displays the newest progress. The services have the same order each time.
     pub(super) fn update(&mut self, reports: &[Report]) {
-        if self.last == reports {
-            return;
+        if self.last != reports {
+            self.show_changes(reports);
         }
+        if matches!(self.output, Output::Lines) && waiting::is_line_due() {
+            let mut lines = lines::outlooks(self.layout, reports);
+            // Managers of version 0.2 send none.
+            if lines.is_empty() {
+                lines.push(self.standing());
+            }
+            for line in lines {
+                eprintln!("{line}");
+            }
+        }
+    }
+
+    fn show_changes(&mut self, reports: &[Report]) {
         match &mut self.output {
             Output::Nothing => {}
             Output::Terminal(terminal) => terminal.show(&lines::screen(self.layout, reports)),
@@ -94,6 +108,7 @@ impl Display {
 
 impl Terminal {
     fn show(&mut self, texts: &[String]) {
+        waiting::note_output();
         while self.lines.len() > texts.len() {
             if let Some(line) = self.lines.pop() {
                 self.bars.remove(&line);

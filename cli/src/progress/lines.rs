@@ -14,12 +14,34 @@ const BAR: usize = 50;
 /// The maximum number of services with their own line, which fits on a screen.
 const MAX_SERVICES: usize = 20;
 
+/// They are repeated during a long wait, and must not fill a log.
+const MAX_OUTLOOKS: usize = 3;
+
 /// The complete output for a terminal, line by line.
 pub(super) fn screen(layout: Layout, reports: &[Report]) -> Vec<String> {
-    match (layout, reports) {
+    let mut lines = match (layout, reports) {
         (Layout::Tasks, [report]) => tasks_screen(report),
         _ => services_screen(reports),
-    }
+    };
+    lines.extend(outlooks(layout, reports));
+    lines
+}
+
+/// What the first open verdicts wait for, and for how long. Services that only wait for others are left out.
+pub(super) fn outlooks(layout: Layout, reports: &[Report]) -> Vec<String> {
+    let open = reports
+        .iter()
+        .filter(|report| report.verdict == Verdict::Open);
+    let mut open: Vec<&Progress> = open.map(|report| &report.progress).collect();
+    open.retain(|one| {
+        !reports
+            .iter()
+            .any(|other| one.waits_for.contains(&other.progress.name))
+    });
+    let lines = open
+        .into_iter()
+        .filter_map(|one| Some(named(layout, one, one.outlook.clone()?)));
+    lines.take(MAX_OUTLOOKS).collect()
 }
 
 fn tasks_screen(report: &Report) -> Vec<String> {

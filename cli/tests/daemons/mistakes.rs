@@ -99,10 +99,8 @@ services:
     let created = deploy("600", &["--detach"]);
     assert_eq!(created.code, Some(0), "{created:?}");
     let updated = deploy("601", &[]);
-    says(
-        &updated,
-        "service shop_web keeps waiting: job shop_migrate failed",
-    );
+    says(&updated, "Error: job shop_migrate failed");
+    says(&updated, "\nservice shop_web keeps waiting\n");
     says(&updated, "non-zero exit (3)");
 }
 

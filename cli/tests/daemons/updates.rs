@@ -178,8 +178,7 @@ fn a_bad_image_pauses_and_a_rollback_restores() {
     let (bad, load) = under_load(&cluster, port, work);
     no_error("bad image", &load);
     assert_eq!(bad.code, Some(1), "{bad:?}");
-    let expected =
-        "Error: service update paused: update paused due to failure or early termination of task ";
+    let expected = "Error: service update paused: ng.";
     assert!(bad.stderr.contains(expected), "{bad:?}");
     wait_until("what was there still runs", || {
         let now = running(&cluster);

@@ -76,9 +76,6 @@ pub(crate) fn read(item: &Item<'_>, spec: &mut ServiceSpec) {
         let constraint = one.parsed(str::parse::<Constraint>);
         spec.task.placement.constraints.extend(constraint);
     }
-    if let Some(field) = item.entry("depends_on") {
-        field.note("the runs of a job do not wait for other services");
-    }
     let Some(section) = item.entry("triggers") else {
         return item.error(format!("the job has no triggers: {EXAMPLE}"));
     };
@@ -128,18 +125,25 @@ fn schedule(list: &Item<'_>, triggers: &mut Triggers) {
     }
 }
 
-/// Reports services that depend on a job with triggers. They would wait until its next run.
-pub(crate) fn check_dependants(services: &[Service], log: &Log) {
+/// Reports services that depend on a job with triggers. They would wait until its next run. Between two such jobs, a
+/// dependency has no effect.
+pub(crate) fn check_dependants(services: &mut [Service], log: &Log) {
     let specs = services.iter().map(|service| &service.spec);
     let jobs = specs.filter(|spec| spec.is_triggered());
-    let jobs: BTreeSet<&str> = jobs.map(|spec| spec.name.as_str()).collect();
+    let jobs: BTreeSet<String> = jobs.map(|spec| spec.name.clone()).collect();
     for service in services {
+        if service.spec.is_triggered() {
+            service
+                .spec
+                .depends_on
+                .retain(|one| !jobs.contains(&one.service));
+        }
         let mut needed = service
             .spec
             .depends_on
             .iter()
             .map(|one| one.service.as_str());
-        if let Some(job) = needed.find(|name| jobs.contains(name))
+        if let Some(job) = needed.find(|name| jobs.contains(*name))
             && let Some((at, key)) = &service.first_dependency
         {
             let text = format!(

@@ -379,7 +379,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(Strin
         .iter()
         .map(|item| service::read(item, project))
         .unzip();
-    jobs::check_dependants(&services, project.log);
+    jobs::check_dependants(&mut services, project.log);
     order::check_cycles(&services, project);
     order::run_once(&mut services, project);
     let definitions = &project.definitions;

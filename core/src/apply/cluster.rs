@@ -95,7 +95,9 @@ pub(super) fn raise_schema(state: &mut State, change: Change, schema: u32) -> Ou
     }
     cluster.schema = schema;
     cluster.version = change.index;
-    Ok(vec![Changed::Cluster])
+    let mut changed = vec![Changed::Cluster];
+    changed.extend(super::gate::close_earlier(state, change));
+    Ok(changed)
 }
 
 /// Records that a manager's Raft id is in use. Ids are never reused: a voter that lost its log could vote twice

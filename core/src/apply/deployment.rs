@@ -1,14 +1,14 @@
 //! Commands about deployments. A deployment applies all its changes or none.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::service::PortCheck;
-use super::{Change, Outcome, Rejection, file, history, image, network, service, update};
+use super::{Change, Outcome, Rejection, file, gate, history, image, network, service, update};
 use crate::changed::Changed;
 use crate::model::{
     Applied, AppliedAction, Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure,
-    FileId, NewDeployment, Provenance, Service, ServiceId, ServiceSpec, StackChange, Staged,
-    Version, is_of,
+    FileId, NewDeployment, Provenance, Service, ServiceId, ServiceSpec, StackChange, Staged, is_of,
 };
 use crate::state::State;
 
@@ -75,16 +75,33 @@ pub(super) fn start(state: &mut State, change: Change, new: &NewDeployment) -> O
     if parts.len() != new.changes as usize {
         return Err(Rejection::NotStaged);
     }
-    let mut applying = Applying {
-        state: &mut next,
-        change,
-        new,
-        changed: Vec::new(),
-        applied: Vec::new(),
-        services: Vec::new(),
-    };
+    let latest = state.history(&new.stack).pop();
+    let replaced = latest.filter(|one| one.state == DeploymentState::Running);
+    let mut changed = replaced.map_or(Vec::new(), |one| gate::close(&mut next, change, one));
+    let mut whole = next.clone();
+    let mut applying = Applying::new(&mut whole, change, new);
     parts.iter().try_for_each(|part| applying.one(part))?;
-    let (deployment, mut changed) = applying.finish()?;
+    let (deployment, all) = applying.finish()?;
+    if parts
+        .iter()
+        .any(|part| matches!(part, StackChange::Gate { .. }))
+    {
+        changed.extend(Applying::new(&mut next, change, new).up_to_gates(
+            state,
+            parts,
+            &deployment,
+        )?);
+        // A service behind a gate still uses its files, which would keep them from being retired.
+        next.files = whole.files;
+        let retired = all
+            .into_iter()
+            .filter(|one| matches!(one, Changed::File(_)) && !changed.contains(one));
+        changed.extend(retired.collect::<Vec<_>>());
+    } else {
+        next = whole;
+        changed.extend(all);
+    }
+    changed.extend(lift_earlier_gates(&mut next, change, &deployment));
     changed.extend(image::take_names(&mut next, change.at, &deployment));
     changed.extend(replace_running(&mut next, change, new));
     next.deployments
@@ -105,7 +122,44 @@ struct Applying<'a> {
     services: Vec<ServiceId>,
 }
 
-impl Applying<'_> {
+impl<'a> Applying<'a> {
+    fn new(state: &'a mut State, change: Change, new: &'a NewDeployment) -> Self {
+        Self {
+            state,
+            change,
+            new,
+            changed: Vec::new(),
+            applied: Vec::new(),
+            services: Vec::new(),
+        }
+    }
+
+    /// Makes only the changes that no gate holds back. `whole` is the result of all, and has the chosen ports.
+    fn up_to_gates(mut self, before: &State, parts: &[StackChange], whole: &Deployment) -> Outcome {
+        let gates = parts.iter().filter_map(|part| match part {
+            StackChange::Gate { id, after } => Some((id, after.as_slice())),
+            _ => None,
+        });
+        let gates: BTreeMap<_, _> = gates.collect();
+        for part in parts {
+            match part {
+                StackChange::RemoveService(id) if gates.contains_key(id) => {}
+                StackChange::PutService { id, spec } => {
+                    let known = self.state.service_named(&spec.name);
+                    if !known.is_some_and(|known| gates.contains_key(&known.id)) {
+                        self.put_service(id, whole.spec_of(&spec.name).unwrap_or(spec))?;
+                    }
+                }
+                part => self.one(part)?,
+            }
+        }
+        for (id, after) in gates {
+            let changed = gate::set(self.state, self.change, id, (whole.number, after), before);
+            self.changed.extend(changed);
+        }
+        Ok(self.changed)
+    }
+
     fn one(&mut self, part: &StackChange) -> Result<(), Rejection> {
         let (state, change) = (&mut *self.state, self.change);
         match part {
@@ -138,7 +192,7 @@ impl Applying<'_> {
                 let changed = file::retire(state, change, id)?;
                 self.note_file(changed, id, AppliedAction::Removed);
             }
-            StackChange::RetireFile(_) => {}
+            StackChange::RetireFile(_) | StackChange::Gate { .. } => {}
             StackChange::PutService { id, spec } => {
                 self.put_service(id, spec)
                     .map_err(|cause| cause.of_service(&spec.name))?;
@@ -157,25 +211,17 @@ impl Applying<'_> {
         let (state, change, later) = (&mut *self.state, self.change, PortCheck::Afterwards);
         let known = state.service_named(&spec.name);
         let known = known.filter(|known| is_of(&known.spec.labels, &self.new.stack));
-        let known = known.map(|known| (known.id.clone(), known.version));
+        let known = known.map(|known| known.id.clone());
         let action = put(known.is_some());
         let (id, changed) = match known {
-            Some((id, version)) => {
-                let mut changed = update::set_spec(state, change, &id, version, spec, later)?;
-                // A change of the replicas alone leaves an update paused, but a deployment asks for all of it.
-                if let Some(version) = paused(state, &id) {
-                    changed.extend(update::set_spec(state, change, &id, version, spec, later)?);
-                }
+            Some(id) => {
+                let changed = update::deploy(state, change, &id, spec)?;
                 (id, changed)
             }
             None => (id.clone(), service::create(state, change, id, spec, later)?),
         };
-        // A rollback repairs something, and must not wait for a migration that has failed.
-        if let Some(version) = self.new.restores.and(state.service(&id)) {
-            let version = version.spec_version;
-            self.changed
-                .extend(update::end_wait(state, change, &id, version)?);
-            super::release::skip(state, change, &id);
+        if self.new.restores.is_some() {
+            self.changed.extend(update::hasten(state, change, &id)?);
         }
         self.services.push(id);
         self.note(changed, "service", &spec.name, action);
@@ -241,14 +287,16 @@ impl Applying<'_> {
     }
 }
 
-/// The version of a service whose update is paused.
-fn paused(state: &State, id: &ServiceId) -> Option<Version> {
-    let service = state.service(id)?;
-    service
-        .update_status
-        .as_ref()?
-        .is_paused()
-        .then_some(service.version)
+/// Removes the gates of earlier deployments. A service that waits keeps its gate unless this deployment names it.
+fn lift_earlier_gates(state: &mut State, change: Change, new: &Deployment) -> Vec<Changed> {
+    let is_named = |service: &Service| new.services.iter().any(|it| it.name == service.spec.name);
+    let services = state.services_of(&new.stack);
+    let lifted = services.filter(|it| it.has_closed_gate() && (!it.waiting || is_named(it)));
+    let lifted: Vec<ServiceId> = lifted.map(|service| service.id.clone()).collect();
+    lifted
+        .iter()
+        .flat_map(|id| gate::lift(state, change, id))
+        .collect()
 }
 
 fn put(exists: bool) -> AppliedAction {
@@ -305,6 +353,10 @@ pub(super) fn end(state: &mut State, change: Change, end: &DeploymentEnd) -> Out
     let mut changed = vec![Changed::Deployment(end.id.clone())];
     if end.failure.is_some() {
         deployment.state = DeploymentState::Failed;
+        let failed = deployment.clone();
+        if state.next_deployment(&failed.stack) == failed.number + 1 {
+            changed.extend(gate::close(state, change, &failed));
+        }
         return Ok(changed);
     }
     deployment.state = DeploymentState::Succeeded;

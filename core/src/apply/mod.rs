@@ -18,6 +18,7 @@ mod deployment;
 mod failure;
 mod file;
 mod format_1;
+mod gate;
 mod history;
 mod image;
 mod job_run;
@@ -186,6 +187,8 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             message,
         } => update::end(state, change, id, *expected, *reached, message),
         Command::StepRelease(step) => release::step(state, change, step),
+        Command::OpenGate { id, deployment } => gate::open(state, change, id, deployment),
+        Command::HandOver { id, expected } => gate::hand_over(state, change, id, *expected),
         Command::EndWait { id, expected } => update::end_wait(state, change, id, *expected),
         Command::StepJob(step) => job_run::step(state, change, step),
         Command::StartRebalance {

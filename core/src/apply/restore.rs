@@ -76,7 +76,9 @@ fn one(state: &mut State, change: Change, part: &StackChange) -> Outcome {
         StackChange::RemoveService(id) if state.service(id).is_some() => {
             service::remove(state, change, id)
         }
-        StackChange::RetireFile(_) | StackChange::RemoveService(_) => Ok(Vec::new()),
+        StackChange::RetireFile(_) | StackChange::RemoveService(_) | StackChange::Gate { .. } => {
+            Ok(Vec::new())
+        }
         StackChange::PutService { id, spec } => {
             let later = PortCheck::Afterwards;
             let known = state.service_named(&spec.name);

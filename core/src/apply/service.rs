@@ -9,6 +9,7 @@ use crate::model::{
     Conflict, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId, ServiceMode, ServiceSpec,
     Version,
 };
+use crate::rules;
 use crate::state::State;
 
 /// When the ports of a specification are compared with those of other services.
@@ -42,6 +43,9 @@ pub(super) fn create(
     let waiting = spec.has_prerequisites();
     let runs = job_run::initial(&spec, change);
     let service = Service {
+        gate: None,
+        former_ports: rules::handover::former_ports(state, None, &spec.ports),
+        prefers_start_first: spec.suits_start_first() && rules::is_in_force(state, rules::GATES),
         id: id.clone(),
         version: change.index,
         created_at: change.at,
@@ -135,9 +139,19 @@ pub(super) fn check_ports(
     id: &ServiceId,
     ports: &[PortSpec],
 ) -> Result<(), Rejection> {
+    check_ports_of(state, id, ports, |_| true)
+}
+
+/// The same for the services that `counts` selects.
+pub(super) fn check_ports_of(
+    state: &State,
+    id: &ServiceId,
+    ports: &[PortSpec],
+    counts: fn(&Service) -> bool,
+) -> Result<(), Rejection> {
     let others = state
         .services()
-        .filter(|other| other.id != *id && !other.removing);
+        .filter(|other| other.id != *id && !other.removing && counts(other));
     let others: Vec<_> = others.collect();
     for port in ports {
         for other in &others {

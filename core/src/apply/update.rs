@@ -6,7 +6,8 @@ use std::mem::discriminant;
 
 use super::service::{PortCheck, check_ports, fill_ports, find};
 use super::{
-    Change, NothingBefore, Outcome, Rejection, file, job_run, network, rebalance, release, task,
+    Change, NothingBefore, Outcome, Rejection, file, gate, job_run, network, rebalance, release,
+    task,
 };
 use crate::changed::Changed;
 use crate::model::{
@@ -35,24 +36,69 @@ pub(super) fn set_spec(
         return Err(Rejection::ModeChange);
     }
     let mut spec = spec.clone();
-    if ports == PortCheck::Now {
+    // During a handover, two services have the same port, and both can still be changed.
+    let has_same_ports =
+        spec.ports == service.spec.ports && rules::is_in_force(state, rules::GATES);
+    if ports == PortCheck::Now && !has_same_ports {
         check_ports(state, id, &spec.ports)?;
     }
     fill_ports(state, id, &mut spec.ports, &service.spec.ports)?;
     file::resolve(state, &mut spec)?;
-    let unprepared = unprepared_version(service);
+    let unprepared = unprepared_version(state, service);
+    let (version, is_run) = (service.spec_version, asks_for_run(service, &spec));
     let mut changed = change_spec(state, change, id, spec)?;
     changed.extend(withdraw(state, change, id, unprepared)?);
+    if find(state, id)?.spec_version != version && !is_run {
+        changed.extend(gate::lift(state, change, id));
+    }
     Ok(changed)
 }
 
-/// The current version, if its `pre_start` steps have not completed.
-fn unprepared_version(service: &Service) -> Option<Version> {
-    (service.waiting && !service.spec.pre_start.is_empty()).then_some(service.spec_version)
+/// Gives a service the specification of a deployment. The caller checks its ports.
+pub(super) fn deploy(
+    state: &mut State,
+    change: Change,
+    id: &ServiceId,
+    spec: &ServiceSpec,
+) -> Outcome {
+    let set = |state: &mut State| {
+        let version = find(state, id)?.version;
+        set_spec(state, change, id, version, spec, PortCheck::Afterwards)
+    };
+    let mut changed = set(state)?;
+    // A change of the replicas alone leaves an update paused, but a deployment asks for all of it.
+    let status = find(state, id)?.update_status.as_ref();
+    if status.is_some_and(UpdateStatus::is_paused) {
+        changed.extend(set(state)?);
+    }
+    Ok(changed)
 }
 
-/// Withdraws the tasks that wait for the steps of a version that has just been replaced. These steps will never complete,
-/// and the end of the next wait would let the tasks start.
+/// Skips the waits of an update that this entry has begun. A rollback of a stack repairs something, and must not wait for a
+/// migration that has failed.
+pub(super) fn hasten(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
+    let changed = stop_waiting(state, change, id)?;
+    release::skip(state, change, id);
+    Ok(changed)
+}
+
+/// Whether a change only asks a job with triggers for a run.
+fn asks_for_run(service: &Service, spec: &ServiceSpec) -> bool {
+    let mut task = spec.task.clone();
+    spec.is_triggered() && !service.waiting && {
+        task.force_update = service.spec.task.force_update;
+        service.spec.makes(&task, &spec.ports)
+    }
+}
+
+/// The current version, if it still waits.
+fn unprepared_version(state: &State, service: &Service) -> Option<Version> {
+    let counts = !service.spec.pre_start.is_empty() || rules::is_in_force(state, rules::GATES);
+    (service.waiting && counts).then_some(service.spec_version)
+}
+
+/// Withdraws the waiting tasks of a version that has just been replaced. What they wait for will never happen, and the end
+/// of the next wait would let them start.
 fn withdraw(
     state: &mut State,
     change: Change,
@@ -87,16 +133,16 @@ fn change_spec(
         // New tasks share the specification of existing ones in memory.
         spec.task = service.spec.task.clone();
     }
-    let scaled = ServiceSpec {
-        mode: spec.mode,
-        autoscale: spec.autoscale,
-        docker_form: spec.docker_form.clone(),
-        origins: spec.origins.clone(),
-        ..service.spec.clone()
-    };
+    if spec.is_triggered()
+        && service.spec.is_triggered()
+        && !service.waiting
+        && spec.task == service.spec.task
+    {
+        // They matter only for a new version, and version 0.2 did not store them.
+        spec.depends_on.clone_from(&service.spec.depends_on);
+    }
     let paused = service.update_status.as_ref().filter(|s| s.is_paused());
-    let is_scaling = (spec.mode, spec.autoscale) != (service.spec.mode, service.spec.autoscale);
-    let resumed = paused.filter(|_| !is_scaling || scaled != spec);
+    let resumed = paused.filter(|_| !is_scaling(&service.spec, &spec));
     let alike = are_one_version(state, &service.spec, &spec);
     // New credentials alone do not start another run of a job.
     let same_run = alike && service.spec.mode.is_job();
@@ -119,6 +165,7 @@ fn change_spec(
     let completed = !alike && (is_settled || is_deployed(state, service));
     let completed = completed.then(|| Box::new(service.spec.clone()));
     let before = (service.spec.is_triggered() || spec.is_triggered()).then(|| service.clone());
+    let former_ports = rules::handover::former_ports(state, Some(service), &spec.ports);
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
@@ -126,6 +173,7 @@ fn change_spec(
         service.previous_spec = completed;
     }
     service.spec = spec;
+    service.former_ports = former_ports;
     service.version = change.index;
     service.updated_at = change.at;
     if remade || waits_again {
@@ -154,6 +202,18 @@ fn change_spec(
         begin(state, change, id, reached, message);
     }
     Ok(changed)
+}
+
+/// Whether only the number of tasks changes.
+fn is_scaling(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let scaled = ServiceSpec {
+        mode: after.mode,
+        autoscale: after.autoscale,
+        docker_form: after.docker_form.clone(),
+        origins: after.origins.clone(),
+        ..before.clone()
+    };
+    (after.mode, after.autoscale) != (before.mode, before.autoscale) && scaled == *after
 }
 
 /// Retires ended tasks when a service is scaled to zero. The leader would do this as well, but the service may be
@@ -264,6 +324,11 @@ pub(super) fn roll_back(
     if service.previous_spec.is_none() && status == Some(paused) {
         return go_on(state, change, id, UpdateState::RollbackStarted, message);
     }
+    // The latest change has not reached this service, so its version is the one to return to.
+    if service.gate.is_some() && !service.waiting && is_deployed(state, service) {
+        begin(state, change, id, UpdateState::RollbackStarted, message);
+        return Ok(gate::lift(state, change, id));
+    }
     let mut spec = rollback_spec(state, service)?.clone();
     // If the user has scaled the service since, the reason was its load, which has not changed.
     if !state.is_format_1() {
@@ -275,13 +340,15 @@ pub(super) fn roll_back(
     // A version that failed is not kept for a later rollback.
     let previous = is_deployed(state, service).then(|| Box::new(service.spec.clone()));
     let remade = remakes(state, &service.spec, &spec);
-    let unprepared = unprepared_version(service);
+    let unprepared = unprepared_version(state, service);
+    let former_ports = rules::handover::former_ports(state, Some(service), &spec.ports);
     let addresses = network::addresses(state, &spec, &service.addresses)?;
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
     service.previous_spec = previous;
     service.spec = spec;
+    service.former_ports = former_ports;
     service.version = change.index;
     service.updated_at = change.at;
     if remade {
@@ -289,6 +356,7 @@ pub(super) fn roll_back(
     }
     // A rollback repairs something, and must not wait for others.
     service.waiting = false;
+    service.gate.take_if(|gate| gate.is_closed);
     state.set_addresses(id, addresses);
     rebalance::stop(state, change, id)?;
     begin(state, change, id, UpdateState::RollbackStarted, message);
@@ -339,10 +407,14 @@ pub(super) fn end_wait(
     expected: Version,
 ) -> Outcome {
     let service = find(state, id)?;
-    if service.spec_version != expected {
+    if service.spec_version != expected || service.gate.is_some() {
         return Err(Rejection::OutOfSequence);
     }
-    if !service.waiting {
+    stop_waiting(state, change, id)
+}
+
+fn stop_waiting(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
+    if !find(state, id)?.waiting {
         return Ok(Vec::new());
     }
     let Some(service) = state.service_mut(id) else {
@@ -350,6 +422,9 @@ pub(super) fn end_wait(
     };
     service.waiting = false;
     service.version = change.index;
+    if service.spec.is_triggered() {
+        service.runs.handled = service.runs.handled.max(change.at);
+    }
     if let Some(status) = service
         .update_status
         .as_mut()

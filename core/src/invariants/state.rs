@@ -90,6 +90,10 @@ pub(super) fn services(state: &State) -> Result<(), Violation> {
             ensure(port.published != 0, || {
                 format!("service {name} has an ingress port without a number")
             })?;
+            // The routing table decides about the ports of a service behind a gate.
+            if service.gate.is_some() {
+                continue;
+            }
             let other = ports
                 .iter()
                 .find_map(|&(known, name)| port.conflict(known).and(Some(name)));
@@ -98,6 +102,18 @@ pub(super) fn services(state: &State) -> Result<(), Violation> {
                 format!("services {other:?} and {name} publish {}", port.published)
             })?;
         }
+    }
+    let served = crate::handover::served(state);
+    for (position, (service, port)) in served.iter().enumerate() {
+        let is_alone = served[..position]
+            .iter()
+            .all(|(_, other)| port.conflict(other).is_none());
+        ensure(is_alone, || {
+            format!(
+                "port {} of {} has two listeners",
+                port.published, service.spec.name
+            )
+        })?;
     }
     Ok(())
 }

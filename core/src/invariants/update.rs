@@ -37,7 +37,6 @@ fn started(
     after: &State,
     (service, bounds): (&Service, Option<Bounds>),
 ) -> Result<(), Violation> {
-    let config = service.update_config();
     for task in after.tasks_of(&service.id).filter(|task| task.is_live()) {
         let waited = before
             .task(&task.id)
@@ -69,7 +68,7 @@ fn started(
                 format!("service {name} has {total} tasks, at most {max} may be started")
             })?;
         } else {
-            ensure(config.order() == UpdateOrder::StartFirst, || {
+            ensure(service.update_order() == UpdateOrder::StartFirst, || {
                 format!(
                     "task {} starts while a task of another version runs",
                     task.name()

@@ -206,6 +206,13 @@ pub enum StackChange {
     },
     /// Removes a service, unless it is gone.
     RemoveService(ServiceId),
+    /// Holds back the change of a service. Only the leader adds it.
+    Gate {
+        /// The service.
+        id: ServiceId,
+        /// What must happen first.
+        after: Vec<super::Prerequisite>,
+    },
 }
 
 /// The changes of a deployment that has not started. Together they may be larger than a log entry.

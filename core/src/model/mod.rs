@@ -21,6 +21,7 @@ mod engine_network;
 mod file;
 mod file_template;
 mod forward;
+mod gate;
 mod id;
 mod image;
 mod invalid;
@@ -64,6 +65,7 @@ mod time;
 mod tls;
 mod trigger_rules;
 mod update;
+mod update_order;
 mod validate;
 mod volume;
 mod volume_report;
@@ -92,6 +94,7 @@ pub use engine_network::EngineNetwork;
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
 pub use forward::{Forward, InvalidForward};
+pub use gate::{Gate, Milestone, Prerequisite};
 pub use id::{
     ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, OperationId, ServiceId, TaskId,
 };

@@ -139,7 +139,7 @@ impl ServiceSpec {
     /// Whether tasks of a new version must wait for other services or for `pre_start` steps.
     #[must_use]
     pub fn has_prerequisites(&self) -> bool {
-        !self.depends_on.is_empty() || !self.pre_start.is_empty()
+        (!self.depends_on.is_empty() && !self.is_triggered()) || !self.pre_start.is_empty()
     }
 
     pub(super) fn validate_one_offs(&self) -> Result<(), InvalidSpec> {

@@ -9,6 +9,7 @@ use super::autoscale::{Autoscale, Scaling};
 use super::container::{ContainerSpec, TaskSpec};
 use super::dependency::Dependency;
 use super::file::FileKind;
+use super::gate::Gate;
 use super::id::{FileId, ServiceId};
 use super::job_run::JobRuns;
 use super::mode::ServiceMode;
@@ -61,6 +62,15 @@ pub struct Service {
     /// Whether tasks of the current specification wait for the services that it depends on, or for its `pre_start` steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waiting: bool,
+    /// Present while a deployment holds back its change of this service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gate: Option<Gate>,
+    /// The ingress ports that it keeps until it is ready for those of its specification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_ports: Option<Vec<PortSpec>>,
+    /// Whether it was created with start-first as its default: see [`update_order`](Self::update_order).
+    #[serde(skip)]
+    pub prefers_start_first: bool,
     /// Whether the service is being removed: its tasks stop, and it is deleted after the last one.
     pub removing: bool,
 }
@@ -69,14 +79,27 @@ impl Service {
     /// The settings of the latest update or rollback.
     #[must_use]
     pub fn update_config(&self) -> &UpdateConfig {
-        match self.update_status.as_ref().map(|status| status.state) {
+        match self.has_rolled_back() {
+            true => &self.spec.rollback,
+            false => &self.spec.update,
+        }
+    }
+
+    /// Whether its latest change is a rollback, complete or not.
+    pub(crate) fn has_rolled_back(&self) -> bool {
+        matches!(
+            self.update_status.as_ref().map(|status| status.state),
             Some(
                 UpdateState::RollbackStarted
-                | UpdateState::RollbackPaused
-                | UpdateState::RollbackCompleted,
-            ) => &self.spec.rollback,
-            _ => &self.spec.update,
-        }
+                    | UpdateState::RollbackPaused
+                    | UpdateState::RollbackCompleted
+            )
+        )
+    }
+
+    /// Whether a deployment that has failed holds it back.
+    pub(crate) fn has_closed_gate(&self) -> bool {
+        self.gate.as_ref().is_some_and(|gate| gate.is_closed)
     }
 
     /// Whether an update or a rollback is replacing tasks.

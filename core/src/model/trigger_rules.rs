@@ -46,8 +46,11 @@ impl ServiceSpec {
         if !self.is_triggered() {
             return;
         }
-        // As in Compose, a run does not wait for other services.
-        self.depends_on.clear();
+        // As in Compose, a run does not wait for other services. Only a new version does, and it waits for their success.
+        self.depends_on.retain(|one| one.service != self.name);
+        for dependency in &mut self.depends_on {
+            dependency.condition = super::Condition::Started;
+        }
         // Endless restarts would block all later runs.
         let restart = &mut self.task.restart;
         let condition = match restart.max_attempts() {

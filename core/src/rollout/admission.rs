@@ -38,6 +38,17 @@ pub fn service(
             not_of_a_task(state, port)?;
         }
     }
+    let held = state
+        .service_named(&spec.name)
+        .filter(|it| it.waiting && spec.is_triggered());
+    let asks_for_run =
+        held.filter(|it| spec.task.force_update == it.spec.task.force_update.wrapping_add(1));
+    if let Some(gate) = asks_for_run.and_then(|job| job.gate.as_ref()) {
+        return Err(InvalidSpec(format!(
+            "job {} cannot run yet: {gate}",
+            spec.name
+        )));
+    }
     let limit = |spec: &ServiceSpec| spec.task.resources.limits.nano_cpus;
     if before.map(limit) != Some(limit(spec)) {
         cpu_limit(state, limit(spec))?;

@@ -38,8 +38,8 @@ use crate::release::Counted;
 use crate::schema::{self, Asked, Feature};
 use crate::state::State;
 use crate::{
-    certificates, deployment, diagnosis, drain, files, images, leader, liveness, networks, notices,
-    operations, orchestrator, rebalance, rejoin, release, scheduler, triggers,
+    certificates, deployment, diagnosis, drain, files, handover, images, leader, liveness,
+    networks, notices, operations, orchestrator, rebalance, rejoin, release, scheduler, triggers,
 };
 
 pub use deadline::next_deadline;
@@ -137,6 +137,7 @@ impl Rounds {
         };
         add(&mut all, release::advance(state, &counts, now));
         if leader_for >= REPORTS_ARRIVE {
+            add(&mut all, handover::advance(state, now));
             add(&mut all, deployment::advance(state, now, seed));
         }
         if self.are_chores_due(leader_for) {

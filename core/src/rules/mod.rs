@@ -18,6 +18,7 @@ pub(crate) mod defaults;
 mod docker_socket;
 pub(crate) mod file;
 pub(crate) mod format_1;
+pub(crate) mod handover;
 pub(crate) mod network;
 pub(crate) mod placement;
 pub(crate) mod private_ports;
@@ -33,6 +34,9 @@ pub(crate) mod volume;
 pub(crate) use run::{STABLE_RUN, was_stable};
 
 use crate::state::State;
+
+/// The schema that brought the gates of deployments, the handover of ports, and start-first as a default.
+pub(crate) const GATES: u32 = 3;
 
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {

@@ -195,7 +195,25 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     DEPLOYMENTS,
+    // Only managers see them. `apply` records neither gates nor former ports under an earlier schema.
+    Feature {
+        name: "the gates of deployments",
+        schema: crate::rules::GATES,
+        is_used: |asked| {
+            matches!(
+                asked,
+                Asked::Command(Command::OpenGate { .. } | Command::HandOver { .. })
+            )
+        },
+    },
 ];
+
+/// Removes the dependencies of a job with triggers while a manager of an older version would let its runs wait for them.
+pub fn drop_early_dependencies(state: &State, spec: &mut ServiceSpec) {
+    if spec.is_triggered() && !crate::rules::is_in_force(state, crate::rules::GATES) {
+        spec.depends_on.clear();
+    }
+}
 
 /// The origins of a service's settings. Only managers see them, so older workers do not matter. They are never refused,
 /// but left out: see [`drop_early_origins`].

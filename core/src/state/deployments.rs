@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::State;
-use crate::model::{Deployment, DeploymentId, Service, Staged, is_of};
+use crate::model::{Deployment, DeploymentId, Service, ServiceSpec, Staged, is_of};
 
 impl State {
     /// Adds the deployments of a snapshot.
@@ -36,6 +36,21 @@ impl State {
         let mut history: Vec<_> = all.filter(|one| one.stack == stack).collect();
         history.sort_by_key(|one| one.number);
         history
+    }
+
+    /// The specifications of all services, and those that deployments hold back for them.
+    pub(crate) fn present_and_held_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+        self.services()
+            .filter(|it| !it.removing)
+            .flat_map(|service| {
+                let held = service.gate.as_ref().and_then(|gate| {
+                    let mut all = self
+                        .deployments()
+                        .filter(|one| one.number == gate.deployment);
+                    all.find_map(|one| one.spec_of(&service.spec.name))
+                });
+                held.into_iter().chain([&service.spec])
+            })
     }
 
     /// The number that the next deployment of a stack gets.

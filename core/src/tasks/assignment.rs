@@ -17,9 +17,9 @@ pub fn for_node<'a>(
     tasks: impl IntoIterator<Item = &'a Task>,
 ) -> Vec<Cow<'a, Task>> {
     let awaited = |condition: Condition| -> BTreeSet<&str> {
-        let all = state.services().flat_map(|service| {
-            let inner = service.spec.task.sidecars().flat_map(|one| &one.after);
-            service.spec.depends_on.iter().chain(inner)
+        let all = state.present_and_held_specs().flat_map(|spec| {
+            let inner = spec.task.sidecars().flat_map(|one| &one.after);
+            spec.depends_on.iter().chain(inner)
         });
         let matching = all.filter(|one| one.condition == condition);
         matching.map(|one| one.service.as_str()).collect()

@@ -5,6 +5,7 @@
 //! restart=any|on-failure|none restart-delay=SECONDSs max-attempts=N window=SECONDSs
 //! port=80:80 host-port=53:53 cpus=N constraint=KEY==VALUE drain=SECONDSs
 //! pref=ATTRIBUTE max-per-node=N generic=KIND:N platform=OS/ARCH strategy=spread|binpack
+//! route=PATH                         replaces all ports by this route on port 80
 //! after=SERVICE:started|healthy|completed
 //! volume=NAME:PATH
 //! image=IMAGE made-for=OS/ARCH[,OS/ARCH…]
@@ -140,6 +141,11 @@ fn set_feature(spec: &mut ServiceSpec, key: &str, value: &str) {
                 }),
                 ..ContainerSpec::default()
             });
+        }
+        "route" => {
+            let mut port = port("80:80", PortMode::Ingress);
+            value.clone_into(&mut port.options.route.get_or_insert_default().path);
+            spec.ports = vec![port];
         }
         "canary" => spec.release.canary = Some(value.parse().unwrap()),
         "blue-green" => spec.release.strategy = Some(UpdateStrategy::BlueGreen),

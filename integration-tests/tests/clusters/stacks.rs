@@ -4,6 +4,7 @@
 //! them at the same time.
 
 mod application;
+mod bad_versions;
 mod broken_release;
 mod lost_host;
 mod nightly_dump;

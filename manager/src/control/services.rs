@@ -79,6 +79,7 @@ pub(super) fn validated(
         )));
     }
     schema::drop_early_origins(state, &mut spec);
+    schema::drop_early_dependencies(state, &mut spec);
     schema::drop_early_local_paths(state, before, &mut spec);
     let size = v1::ServiceSpec::from(&spec).encoded_len();
     // The log entry that carries the specification has its own size limit, and contains more than the specification.

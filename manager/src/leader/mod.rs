@@ -225,6 +225,10 @@ fn log(state: &State, decision: &Decision, refused: Option<&Rejection>) {
             let (due, reason) = (step.due.map(tracing::field::display), &step.message);
             tracing::info!(service = %step.service, name, action = ?step.action, due, reason, "step of a job");
         }
+        Command::OpenGate { id, .. } => {
+            let name = state.service(id).map(|service| &service.spec.name);
+            tracing::info!(service = %id, name, "its turn in the deployment has come");
+        }
         Command::EndWait { id, .. } => {
             let name = state.service(id).map(|service| &service.spec.name);
             tracing::info!(service = %id, name, "the services that it depends on are ready");

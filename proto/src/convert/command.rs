@@ -268,6 +268,14 @@ impl From<&Command> for v1::Command {
             }),
             Command::StepJob(step) => Kind::StepJob(step.into()),
             Command::StepRelease(step) => Kind::StepRelease(step.as_ref().into()),
+            Command::OpenGate { id, deployment } => Kind::OpenGate(v1::OpenGate {
+                id: id.to_string(),
+                deployment: deployment.to_string(),
+            }),
+            Command::HandOver { id, expected } => Kind::HandOver(v1::HandOver {
+                id: id.to_string(),
+                expected: expected.0,
+            }),
             Command::EndWait { id, expected } => Kind::EndWait(v1::EndWait {
                 id: id.to_string(),
                 expected: expected.0,
@@ -476,6 +484,14 @@ impl TryFrom<Kind> for Command {
             },
             Kind::StepJob(m) => Self::StepJob(m.try_into()?),
             Kind::StepRelease(m) => Self::StepRelease(Box::new(m.try_into()?)),
+            Kind::OpenGate(m) => Self::OpenGate {
+                id: service(&m.id)?,
+                deployment: super::field::Field::decode("deployment", m.deployment)?,
+            },
+            Kind::HandOver(m) => Self::HandOver {
+                id: service(&m.id)?,
+                expected: Version(m.expected),
+            },
             Kind::EndWait(m) => Self::EndWait {
                 id: service(&m.id)?,
                 expected: Version(m.expected),

@@ -70,6 +70,11 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 9, 350]),
     (2, &[5, 8, 350]),
     (2, &[400, 4, 350]),
+    // services.gate, former_ports and prefers_start_first, and the gates among staged changes
+    (3, &[4, 440]),
+    (3, &[4, 441]),
+    (3, &[4, 442]),
+    (3, &[901, 3, 440]),
     // operations
     (2, &[140]),
     // networks.spec.mtu

@@ -49,7 +49,8 @@ record!(DeploymentEnd {
 });
 record!(Goal { aim; since = since_ms, earlier_update = earlier_update_ms, patience = patience_ns });
 record!(Progress {
-    name, total, running, relieving, slots, waits_for, rolling_back, release, by_node, nowhere, job; watching = watching_ns
+    name, total, running, relieving, slots, waits_for, rolling_back, release, by_node, nowhere, job, outlook;
+    watching = watching_ns
 });
 record!(JobProgress { completed, at_once });
 record!(SlotProgress {
@@ -104,6 +105,10 @@ impl From<&StackChange> for v1::StackChange {
                 spec: Some(spec.as_ref().into()),
             }),
             StackChange::RemoveService(id) => Kind::RemoveService(id.encode()),
+            StackChange::Gate { id, after } => Kind::Gate(v1::PutGate {
+                id: id.encode(),
+                after: after.encode(),
+            }),
         };
         Self { kind: Some(kind) }
     }
@@ -131,6 +136,10 @@ impl TryFrom<v1::StackChange> for StackChange {
                 spec: Field::decode("spec", put.spec)?,
             },
             Kind::RemoveService(id) => Self::RemoveService(Field::decode("remove_service", id)?),
+            Kind::Gate(put) => Self::Gate {
+                id: Field::decode("id", put.id)?,
+                after: Field::decode("after", put.after)?,
+            },
         })
     }
 }

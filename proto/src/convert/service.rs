@@ -1,8 +1,8 @@
 //! Converts services.
 
 use swarmlet_core::model::{
-    Autoscale, Condition, Dependency, Origins, PortSpec, Rebalance, Scaling, Service, ServiceMode,
-    ServiceSpec, UpdateStatus,
+    Autoscale, Condition, Dependency, Gate, Milestone, Origins, PortSpec, Prerequisite, Rebalance,
+    Scaling, Service, ServiceMode, ServiceSpec, UpdateStatus,
 };
 
 use super::Malformed;
@@ -16,10 +16,36 @@ mirrored!(Condition {
     Completed
 });
 record!(Dependency { service, condition });
-nested!(Dependency);
+mirrored!(Milestone {
+    Steps,
+    Promotion,
+    Success,
+    Takeover
+});
+record!(Prerequisite { service, milestone });
+record!(Gate {
+    deployment,
+    after,
+    replicas,
+    is_closed
+});
+nested!(Dependency, Gate, Prerequisite);
+
+impl Field<v1::FormerPorts> for Vec<PortSpec> {
+    fn encode(&self) -> v1::FormerPorts {
+        v1::FormerPorts {
+            ports: self.iter().map(Into::into).collect(),
+        }
+    }
+
+    fn decode(field: &str, value: v1::FormerPorts) -> Result<Self, Malformed> {
+        Field::decode(field, value.ports)
+    }
+}
+
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
-    runs, scaling;
+    runs, scaling, gate, former_ports, prefers_start_first;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(Rebalance { moves_left; started_at = started_at_ms });

@@ -3563,6 +3563,36 @@ pub struct Service {
     pub waiting: bool,
     #[prost(message, optional, tag = "800")]
     pub scaling: ::core::option::Option<Scaling>,
+    #[prost(message, optional, tag = "440")]
+    pub gate: ::core::option::Option<Gate>,
+    /// Absent once the service has the ports of its specification.
+    #[prost(message, optional, tag = "441")]
+    pub former_ports: ::core::option::Option<FormerPorts>,
+    #[prost(bool, tag = "442")]
+    pub prefers_start_first: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Gate {
+    #[prost(uint32, tag = "1")]
+    pub deployment: u32,
+    #[prost(message, repeated, tag = "2")]
+    pub after: ::prost::alloc::vec::Vec<Prerequisite>,
+    #[prost(uint32, optional, tag = "3")]
+    pub replicas: ::core::option::Option<u32>,
+    #[prost(bool, tag = "4")]
+    pub is_closed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Prerequisite {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(enumeration = "Milestone", tag = "2")]
+    pub milestone: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FormerPorts {
+    #[prost(message, repeated, tag = "1")]
+    pub ports: ::prost::alloc::vec::Vec<PortSpec>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rebalance {
@@ -4910,6 +4940,41 @@ impl ProxyProtocol {
             "PROXY_PROTOCOL_UNSPECIFIED" => Some(Self::Unspecified),
             "PROXY_PROTOCOL_V1" => Some(Self::V1),
             "PROXY_PROTOCOL_V2" => Some(Self::V2),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Milestone {
+    Unspecified = 0,
+    Steps = 1,
+    Promotion = 2,
+    Success = 3,
+    Takeover = 4,
+}
+impl Milestone {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MILESTONE_UNSPECIFIED",
+            Self::Steps => "MILESTONE_STEPS",
+            Self::Promotion => "MILESTONE_PROMOTION",
+            Self::Success => "MILESTONE_SUCCESS",
+            Self::Takeover => "MILESTONE_TAKEOVER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MILESTONE_UNSPECIFIED" => Some(Self::Unspecified),
+            "MILESTONE_STEPS" => Some(Self::Steps),
+            "MILESTONE_PROMOTION" => Some(Self::Promotion),
+            "MILESTONE_SUCCESS" => Some(Self::Success),
+            "MILESTONE_TAKEOVER" => Some(Self::Takeover),
             _ => None,
         }
     }
@@ -9750,7 +9815,7 @@ pub struct Applied {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StackChange {
-    #[prost(oneof = "stack_change::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "stack_change::Kind", tags = "1, 2, 3, 4, 5, 6, 440")]
     pub kind: ::core::option::Option<stack_change::Kind>,
 }
 /// Nested message and enum types in `StackChange`.
@@ -9769,7 +9834,16 @@ pub mod stack_change {
         PutService(super::PutService),
         #[prost(string, tag = "6")]
         RemoveService(::prost::alloc::string::String),
+        #[prost(message, tag = "440")]
+        Gate(super::PutGate),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutGate {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub after: ::prost::alloc::vec::Vec<Prerequisite>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutNetwork {
@@ -9905,6 +9979,8 @@ pub struct Progress {
     pub job: ::core::option::Option<JobProgress>,
     #[prost(uint64, optional, tag = "11")]
     pub watching_ns: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "440")]
+    pub outlook: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobProgress {
@@ -10563,7 +10639,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 340, 380, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 440, 441, 340, 380, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -10658,6 +10734,10 @@ pub mod command {
         SetUpdateStatus(super::SetUpdateStatus),
         #[prost(message, tag = "26")]
         EndWait(super::EndWait),
+        #[prost(message, tag = "440")]
+        OpenGate(super::OpenGate),
+        #[prost(message, tag = "441")]
+        HandOver(super::HandOver),
         #[prost(message, tag = "340")]
         StepJob(super::JobStep),
         #[prost(message, tag = "380")]
@@ -11071,6 +11151,20 @@ pub struct AutoscaleService {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndWait {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expected: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenGate {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub deployment: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandOver {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]

@@ -61,6 +61,8 @@ const fn variants() -> usize {
             | Command::RollbackService { .. }
             | Command::SetUpdateStatus { .. }
             | Command::EndWait { .. }
+            | Command::OpenGate { .. }
+            | Command::HandOver { .. }
             | Command::StepJob(_)
             | Command::StepRelease(_)
             | Command::CreateTask { .. }
@@ -85,7 +87,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    62
+    64
 }
 
 #[test]

@@ -61,11 +61,11 @@ pub(crate) async fn wait(
         }
         return Ok(ExitCode::SUCCESS);
     };
-    let mut failed = Failed::of(failure);
+    let mut failed = Failed::of(failure, &reports);
     let removes_it =
         |one: &Applied| one.name == failure.service && one.action == AppliedAction::Removed;
     if rollback.iter().flat_map(|one| &one.applied).any(removes_it) {
-        failed.advice.clear();
+        failed.advice.pop();
     }
     match rollback {
         Some(rollback) => match roll_back(&rollback, failure, flags, client).await? {

@@ -60,7 +60,7 @@ use std::time::Duration;
 use crate::command::Command;
 use crate::model::{
     Node, NodeId, NodeState, Operation, OperationAction as Action, OperationKind,
-    OperationPhase as Phase, OperationStep, Timestamp,
+    OperationPhase as Phase, OperationStep, Service, Timestamp,
 };
 use crate::state::State;
 use crate::volumes::{Presence, presence};
@@ -81,6 +81,24 @@ pub const INSTALL_WITHIN: Duration = Duration::from_secs(30);
 
 /// How long the record of an ended operation stays, so that a driver that was cut off can still read the result.
 const KEPT_FOR: Duration = Duration::from_secs(600);
+
+/// The end of a hold that has not ended.
+pub(crate) const STILL_HELD: Timestamp = Timestamp(u64::MAX);
+
+/// When an operation last held a volume of the service's tasks. The time limits of its update begin no earlier.
+pub(crate) fn held_until(state: &State, service: &Service) -> Option<Timestamp> {
+    let ends = state.operations().filter_map(|one| {
+        let has_held = one.held_at != Timestamp::default() || one.source.is_none();
+        let mut tasks = state.tasks_of(&service.id);
+        let end = if one.is_active() {
+            STILL_HELD
+        } else {
+            one.since
+        };
+        (has_held && tasks.any(|task| one.touches(&task.volumes()))).then_some(end)
+    });
+    ends.max()
+}
 
 /// What the leader must ask of the target of an operation. Each request can be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

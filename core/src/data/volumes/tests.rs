@@ -401,3 +401,33 @@ fn the_choice_of_an_outdated_copy_gets_a_warning() {
     give_up(&mut world);
     assert!(warning(&world, 2).unwrap().contains("was given up"));
 }
+
+#[test]
+fn a_command_does_not_wait_for_a_volume_that_is_gone() {
+    use crate::verdict::{Aim, Goal, PATIENCE, judge};
+    let mut world = World::new(1);
+    has(&mut world, 1, &[plain("data", "first")]);
+    place(&mut world).unwrap();
+    world.run_all();
+    has(&mut world, 1, &[]);
+    world.scale(1, 2);
+    world.settle();
+    let goal = Goal {
+        aim: Aim::Tasks,
+        since: world.now,
+        earlier_update: None,
+        patience: PATIENCE,
+    };
+    let report = judge(
+        &world.state,
+        &crate::testing::service_id(1),
+        &goal,
+        world.now.after(PATIENCE),
+    );
+    assert!(
+        report
+            .failure()
+            .is_some_and(|it| it.reason.contains("volume data no longer exists")),
+        "{report:?}"
+    );
+}

@@ -179,8 +179,9 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
     if service.removing {
         return (Word::Removing, None);
     }
-    if let Some(word) = triggered::between_runs(service) {
-        return (word, None);
+    let gate = service.gate.as_ref().map(ToString::to_string);
+    if let Some(word) = triggered::between_runs(service).filter(|_| !service.waiting) {
+        return (word, gate);
     }
     let update = service.update_status.as_ref();
     let state = update.map(|update| update.state);
@@ -189,12 +190,13 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
     let whole = match state {
         Some(UpdateState::Paused) => Some((Word::UpdatePaused, message.clone())),
         Some(UpdateState::RollbackPaused) => Some((Word::RollbackPaused, message.clone())),
-        _ if service.waiting => Some((Word::Waiting, awaited(seen))),
+        _ if service.waiting => Some((Word::Waiting, gate.clone().or_else(|| awaited(seen)))),
         Some(UpdateState::Updating) if service.undecided_release().is_some() => {
             Some((Word::Updating, message.clone()))
         }
         Some(UpdateState::Updating) => Some((Word::Updating, replaced(seen))),
         Some(UpdateState::RollbackStarted) => Some((Word::RollingBack, replaced(seen))),
+        _ if gate.is_some() && !service.has_closed_gate() => Some((Word::Waiting, gate.clone())),
         _ => None,
     };
     let both =
@@ -217,7 +219,7 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
             let reason = service.release().map(|release| release.reason.clone());
             (Word::RolledBack, reason.or(message))
         }
-        (None, None) => (Word::Running, trouble::recent_failure(seen)),
+        (None, None) => (Word::Running, trouble::recent_failure(seen).or(gate)),
     }
 }
 

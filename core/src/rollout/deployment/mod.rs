@@ -15,7 +15,8 @@
 //!
 //! # Invariants
 //!
-//! - A deployment applies all its changes in one log entry, or none. Only the final state must be valid.
+//! - One log entry accepts all changes of a deployment, or none. Only the final state must be valid. Changes that wait
+//!   for others take effect later: see `gate.rs`.
 //! - Only the latest deployment of a stack can be running.
 //! - A deployment succeeds only if [`verdict`] finds all its services converged at the same moment.
 //! - A deployment fails only when no service is still changing, unless a rollback follows.
@@ -35,6 +36,9 @@
 //! | a service is changed or removed by hand meanwhile | the deployment fails without a rollback, unless only its number of tasks changed |
 //! | the automatic rollback is refused | the deployment's reason says why, and nothing changes |
 
+mod blame;
+mod gate;
+mod order;
 mod rollback;
 #[cfg(test)]
 mod tests;
@@ -46,11 +50,11 @@ use crate::apply::{Rejection, apply};
 use crate::command::{Command, Proposal};
 use crate::model::{
     Deployment, DeploymentEnd, DeploymentId, DeploymentState, Failure, NewDeployment, Provenance,
-    Service, ServiceSpec, StackChange, TaskState, Timestamp, UpdateState, UpdateStatus, Version,
-    cut,
+    Service, ServiceSpec, StackChange, TaskState, Timestamp, UpdateStatus, Version, cut,
 };
 use crate::random::Random;
 use crate::rerun::needs_another_run;
+use crate::rules;
 use crate::state::State;
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
@@ -101,13 +105,35 @@ pub fn start(
         commands.extend(record);
         new.number += 1;
     }
+    let whole = attempt(state, &commands, &new, now)?;
+    let deployment = whole
+        .deployment(&new.id)
+        .filter(|_| rules::is_in_force(state, rules::GATES));
+    let gates = deployment.map_or(Vec::new(), |it| order::gates(state, &whole, it));
+    if !gates.is_empty() {
+        let count = u32::try_from(gates.len()).unwrap_or(u32::MAX);
+        commands.extend(staging(&new.id, new.changes, gates));
+        new.changes = new.changes.saturating_add(count);
+        attempt(state, &commands, &new, now)?;
+    }
     commands.push(Command::StartDeployment(Box::new(new)));
-    let proposal = Proposal::new(now, commands);
-    let index = Version(state.version().0 + 1);
-    for outcome in apply(&mut state.clone(), index, &proposal) {
+    Ok(commands)
+}
+
+/// The state after these commands and the start of the deployment.
+fn attempt(
+    state: &State,
+    commands: &[Command],
+    new: &NewDeployment,
+    now: Timestamp,
+) -> Result<State, Rejection> {
+    let start = Command::StartDeployment(Box::new(new.clone()));
+    let proposal = Proposal::new(now, [commands, &[start]].concat());
+    let mut next = state.clone();
+    for outcome in apply(&mut next, Version(state.version().0 + 1), &proposal) {
         outcome?;
     }
-    Ok(proposal.commands)
+    Ok(next)
 }
 
 /// Records a stack as a success if it runs well, and other commands have changed it since its last success.
@@ -136,7 +162,7 @@ fn record_running(
     // A rollback leaves a failed migration behind, and never runs one.
     let is_well = |service: &&Service| {
         verdict::is_one_time(state, service)
-            || verdict::judge(state, &service.id, &goal, now).verdict == Verdict::Converged
+            || verdict::judge_alone(state, &service.id, &goal, now).verdict == Verdict::Converged
     };
     services.iter().all(is_well).then(|| {
         let id = DeploymentId::from_random(random.next_u128());
@@ -163,7 +189,7 @@ fn record_running(
 }
 
 /// Whether a service has the tasks of a specification. `service update --force` does not count as a change.
-fn has_tasks_of(service: &Service, spec: &ServiceSpec) -> bool {
+pub(crate) fn has_tasks_of(service: &Service, spec: &ServiceSpec) -> bool {
     let mut task = spec.task.clone();
     if task.force_update != service.spec.task.force_update {
         task.force_update = service.spec.task.force_update;
@@ -216,28 +242,33 @@ fn keep_running_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) 
 /// Judges each service of a deployment.
 #[must_use]
 pub fn reports(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Report> {
+    judge(state, deployment, now).0
+}
+
+/// The reports, and the commands that open gates because of them.
+fn judge(state: &State, deployment: &Deployment, now: Timestamp) -> (Vec<Report>, Vec<Command>) {
     let one = |spec: &ServiceSpec| {
         let name = &spec.name;
         let Some(service) = state.service_named(name) else {
             return Report::disturbed(name, format!("service {name} was removed in the meantime"));
         };
-        let reached = service.update_status.as_ref().map(|status| status.state);
-        let aim = match reached {
-            _ if has_tasks_of(service, spec) => Aim::Rollback,
-            Some(
-                UpdateState::RollbackStarted
-                | UpdateState::RollbackPaused
-                | UpdateState::RollbackCompleted,
-            ) => Aim::Update,
-            _ => {
-                let reason = format!("another command has changed service {name} in the meantime");
-                return Report::disturbed(name, reason);
-            }
+        if gate::of(service, deployment).is_some() {
+            return Report::behind_gate(state, service);
+        }
+        let aim = if has_tasks_of(service, spec) {
+            Aim::Rollback
+        } else if service.has_rolled_back() {
+            Aim::Update
+        } else {
+            let reason = format!("another command has changed service {name} in the meantime");
+            return Report::disturbed(name, reason);
         };
         let goal = goal(aim, deployment.started_at, deployment.patience);
-        verdict::judge(state, &service.id, &goal, now)
+        verdict::judge_alone(state, &service.id, &goal, now)
     };
-    deployment.services.iter().map(one).collect()
+    let mut reports: Vec<Report> = deployment.services.iter().map(one).collect();
+    let openings = gate::advance(state, deployment, &mut reports, now);
+    (reports, openings)
 }
 
 fn goal(aim: Aim, since: Timestamp, patience: Duration) -> Goal {
@@ -277,7 +308,7 @@ pub fn advance(state: &State, now: Timestamp, seed: u64) -> Vec<Command> {
             let stack = latest.stack.clone();
             commands.push(Command::ForgetStack { stack });
         } else if latest.state == DeploymentState::Running {
-            commands.extend(end(state, latest, now));
+            commands.extend(proceed(state, latest, now));
         } else if latest.state == DeploymentState::Failed
             && latest.rolls_back
             && latest.ended_at <= Some(now.before(ROLLBACK_AFTER))
@@ -297,9 +328,10 @@ pub fn latest(state: &State) -> Vec<&Deployment> {
     all
 }
 
-fn end(state: &State, deployment: &Deployment, now: Timestamp) -> Option<Command> {
-    let reports = reports(state, deployment, now);
-    let failure = first_failure(&reports).cloned();
+/// Opens the gates of a running deployment, or ends it.
+fn proceed(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Command> {
+    let (reports, openings) = judge(state, deployment, now);
+    let failure = blame::first_cause(state, deployment, &reports);
     let failures = || reports.iter().filter_map(Report::failure);
     // A rollback would undo the other command, which may be a hotfix or the removal of the stack.
     let is_disturbed = failures().any(|failure| failure.service.is_empty());
@@ -308,17 +340,29 @@ fn end(state: &State, deployment: &Deployment, now: Timestamp) -> Option<Command
     let is_urgent =
         rolls_back && failures().any(|failure| deployment.has_changed(&failure.service));
     let is_open = reports.iter().any(|one| one.verdict == Verdict::Open);
-    (is_urgent || !is_open).then(|| {
-        Command::EndDeployment(Box::new(DeploymentEnd {
-            id: deployment.id.clone(),
-            failure: failure.map(|failure| Failure {
-                reason: cut(failure.reason, MAX_REASON_BYTES),
-                ..failure
-            }),
-            rolls_back,
-            completed: completed(state, deployment.services.iter()),
-        }))
-    })
+    if !is_urgent && (is_open || !openings.is_empty()) {
+        return openings;
+    }
+    // The advice to roll back would lead one version too far if a rollback follows anyway.
+    let failed = reports
+        .iter()
+        .filter(|one| one.failure().is_some() && !rolls_back);
+    let failed = failed.filter_map(|one| state.service_named(&one.progress.name));
+    let outage = verdict::outage(
+        state,
+        failed.filter(|it| !it.waiting && it.gate.is_none()),
+        now,
+    )
+    .unwrap_or_default();
+    vec![Command::EndDeployment(Box::new(DeploymentEnd {
+        id: deployment.id.clone(),
+        failure: failure.map(|failure| Failure {
+            reason: cut(outage + &failure.reason, MAX_REASON_BYTES),
+            ..failure
+        }),
+        rolls_back,
+        completed: completed(state, deployment.services.iter()),
+    }))]
 }
 
 /// The names of those services whose tasks have all ended with exit code 0.

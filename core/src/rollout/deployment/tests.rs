@@ -1,4 +1,6 @@
+mod gates;
 mod history;
+mod traffic;
 
 use super::*;
 use crate::model::{
@@ -125,34 +127,36 @@ impl Shop {
 
     /// Lets half a minute pass.
     fn run(&mut self) {
-        for _ in 0..30 {
-            self.world.settle();
-            let state = self.world.state.clone();
-            for task in state
-                .tasks()
-                .filter(|task| task.is_live() && task.node.is_some())
-            {
-                if let Some(next) = next_state(task) {
-                    self.world.report(&task.id, next);
-                }
+        (0..30).for_each(|_| self.tick());
+    }
+
+    fn tick(&mut self) {
+        self.world.settle();
+        let state = self.world.state.clone();
+        for task in state
+            .tasks()
+            .filter(|task| task.is_live() && task.node.is_some())
+        {
+            if let Some(next) = next_state(task) {
+                self.world.report(&task.id, next);
             }
-            self.world.settle();
-            let decisions = self.world.round(crate::round::Heard {
-                leader_for: Duration::MAX,
-                ..Default::default()
-            });
-            let mut commands: Vec<Command> = decisions.into_iter().map(Command::from).collect();
-            let state = &self.world.state;
-            let draining = state.tasks().filter(|task| task.draining.is_some());
-            commands.extend(draining.map(|task| Command::SetDesired {
-                id: task.id.clone(),
-                desired: TaskState::Shutdown,
-            }));
-            for command in commands {
-                self.world.ok(command);
-            }
-            self.world.pass(Duration::from_secs(1));
         }
+        self.world.settle();
+        let decisions = self.world.round(crate::round::Heard {
+            leader_for: Duration::MAX,
+            ..Default::default()
+        });
+        let mut commands: Vec<Command> = decisions.into_iter().map(Command::from).collect();
+        let state = &self.world.state;
+        let draining = state.tasks().filter(|task| task.draining.is_some());
+        commands.extend(draining.map(|task| Command::SetDesired {
+            id: task.id.clone(),
+            desired: TaskState::Shutdown,
+        }));
+        for command in commands {
+            self.world.ok(command);
+        }
+        self.world.pass(Duration::from_secs(1));
     }
 
     fn history(&self) -> Vec<String> {
@@ -355,10 +359,20 @@ fn a_migration_that_has_not_started_does_not_run_after_a_rollback() {
         ..migration(image)
     };
     shop.deploy(&[service("db", "v1"), after_db("v1")]);
+    let tasks = |shop: &Shop| {
+        Vec::from_iter(
+            shop.world
+                .state
+                .tasks_of(&shop.named("migrate").id)
+                .cloned(),
+        )
+    };
+    let before = tasks(&shop);
     shop.begin(&[service("db", "broken"), after_db("v2")])
         .unwrap();
     shop.roll_back(None).unwrap();
-    assert_eq!(shop.images(), ["db v1"]);
+    assert_eq!(shop.images(), ["db v1", "migrate v1"]);
+    assert_eq!(tasks(&shop), before);
 }
 
 #[test]

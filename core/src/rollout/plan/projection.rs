@@ -96,7 +96,9 @@ impl Projection {
         let unseen = std::mem::take(&mut self.unseen);
         let (state, now) = (&self.state, self.now);
         // The plan shows what happens, not in which order.
-        let waiting = state.services().filter(|service| service.waiting);
+        let waiting = state
+            .services()
+            .filter(|service| service.waiting && service.gate.is_none());
         let waiting: Vec<Command> = waiting
             .map(|service| Command::EndWait {
                 id: service.id.clone(),

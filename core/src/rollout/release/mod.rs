@@ -273,7 +273,16 @@ impl<'a> Case<'a> {
     /// Waits for the progress deadline, which begins when the phase has lasted for `usual`.
     fn wait_for_tasks(&self, usual: Duration) -> Next {
         let limit = self.service.spec.update.progress_deadline();
-        if limit.is_zero() || !self.is_informed || self.age() < usual + limit {
+        let held_until = crate::operations::held_until(self.state, self.service);
+        let was_held = held_until.is_some_and(|end| self.now.since(end) < limit);
+        if limit.is_zero() || !self.is_informed || was_held {
+            return Ok(None);
+        }
+        let wrong_port = crate::orchestrator::ports::misdirected(self.state, self.service);
+        if let Some((port, _)) = wrong_port.filter(|(_, at)| *at <= self.now) {
+            return Err(format!("the new version has a wrong port: {port}"));
+        }
+        if self.age() < usual + limit {
             return Ok(None);
         }
         let tasks = self.state.tasks_of(&self.service.id);

@@ -14,7 +14,7 @@
 //! | a slot fails again and again | [`MAX_FAILURES`] failures in a row |
 //! | a task is never healthy | its start period, if that has 5 minutes or more; otherwise it counts as one failure |
 //! | the restart policy gives up a task that failed | all other tasks run or have ended |
-//! | no node can run a task | [`Goal::patience`] |
+//! | no node can run a task, or its volume is gone | [`Goal::patience`] |
 //! | a task fails its checks and is not replaced | [`UNHEALTHY`] |
 //! | no published TCP port answers | the time in `ports.rs` |
 //! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
@@ -23,9 +23,12 @@
 //! | one of its `pre_start` steps fails | at once |
 //! | one of its `pre_start` steps does not end | the progress deadline of its updates |
 //!
+//! These limits begin again after an operation has held a volume of the service.
+//!
 //! Jobs, and services whose completion others wait for, converge once all their tasks have completed. A job with
 //! triggers converges at once.
 
+mod outlook;
 mod ports;
 mod steps;
 mod tally;
@@ -40,10 +43,12 @@ use crate::model::{
     Condition, Failure, RestartCondition, Service, ServiceId, Task, TaskState, Timestamp,
     UpdateState, UpdateStatus,
 };
+use crate::operations;
 use crate::rules::STABLE_RUN;
 use crate::scheduler;
 use crate::state::State;
 
+pub(crate) use outlook::outage;
 pub use ports::ServedPort;
 use tally::Tally;
 pub use tally::{JobProgress, MAX_SLOTS, Progress, SlotProgress};
@@ -147,6 +152,16 @@ impl Report {
         }
     }
 
+    /// The report on a service that has not got the specification of its deployment yet.
+    pub(crate) fn behind_gate(state: &State, service: &Service) -> Self {
+        let mut report = Self::of_stored_job(&service.spec.name);
+        report.verdict = Verdict::Open;
+        if !service.spec.is_triggered() {
+            report.progress.total = scheduler::wanted(state, service);
+        }
+        report
+    }
+
     /// Why the service failed; `None` if it has not.
     #[must_use]
     pub fn failure(&self) -> Option<&Failure> {
@@ -160,6 +175,20 @@ impl Report {
 /// Judges a service.
 #[must_use]
 pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Report {
+    let mut report = judge_alone(state, id, goal, now);
+    let changed = state
+        .service(id)
+        .filter(|it| goal.aim != Aim::Tasks && !it.removing && !it.waiting);
+    if let Verdict::Failed(failure) = &mut report.verdict
+        && let Some(outage) = outage(state, changed.into_iter(), now)
+    {
+        failure.reason.insert_str(0, &outage);
+    }
+    report
+}
+
+/// The same without the [`outage`], which a deployment names once for all its services.
+pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Report {
     let Some(service) = state.service(id).filter(|service| !service.removing) else {
         let name = state.service(id).map_or(id.as_str(), |one| &one.spec.name);
         return Report::disturbed(name, format!("service {name} was removed in the meantime"));
@@ -191,7 +220,7 @@ pub fn judge(state: &State, id: &ServiceId, goal: &Goal, now: Timestamp) -> Repo
     match failure.or_else(|| case.blocked()) {
         Some(failure) => report.verdict = Verdict::Failed(failure),
         None if case.tally.is_complete() => case.verify(&mut report),
-        None => {}
+        None => report.progress.outlook = Some(case.outlook()),
     }
     if report.verdict != Verdict::Open {
         let tasks = case.tally.newest.iter().copied();
@@ -234,19 +263,32 @@ fn update_failure(
             task: status.failed_task.clone(),
         });
     }
-    let cause = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
-        Some(task) => format!("{}: {}", task.name(), tally::error_of(task)),
+    let message = &status.message;
+    let reason = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
+        // The message has only the identifier of the task.
+        Some(task) if status.is_paused() => format!(
+            "service {how}: {}: {} ({message})",
+            task.name(),
+            tally::error_of(task)
+        ),
+        Some(task) => format!(
+            "service {how}: {message} ({}: {})",
+            task.name(),
+            tally::error_of(task)
+        ),
         None => match Tally::of(state, service, Aim::Update)
             .progress(now)
             .first_error()
         {
-            Some(error) => format!("{name}: {error}"),
-            None => name.clone(),
+            Some(error) if !message.contains(error) => {
+                format!("service {how}: {message} ({name}: {error})")
+            }
+            _ => format!("service {how}: {message} ({name})"),
         },
     };
     Some(Failure {
         service: name.clone(),
-        reason: format!("service {how}: {} ({cause})", status.message),
+        reason,
         task: status.failed_task.clone(),
     })
 }
@@ -272,7 +314,8 @@ impl Case<'_> {
         let service = self.tally.service;
         let tasks = self.state.tasks_of(&service.id);
         let first = tasks.filter(|task| task.restart.failures == 0);
-        let times = first.map(|task| task.status.at);
+        let times = first.map(|task| task.status.at).chain([service.updated_at]);
+        let times = times.chain(operations::held_until(self.state, service));
         self.now.since(times.fold(self.goal.since, Timestamp::max))
     }
 
@@ -287,7 +330,9 @@ impl Case<'_> {
                 let waiting = self.tally.unplaced()?;
                 // The reason in a task is out of date until the scheduler has seen the latest change.
                 let first = waiting.first();
-                let first = first.filter(|task| scheduler::is_homeless(state, task))?;
+                let first = first.filter(|task| {
+                    scheduler::is_homeless(state, task) || scheduler::lacks_data(state, task)
+                })?;
                 let (count, total) = (waiting.len(), self.tally.total);
                 let reason = first.status.error.as_ref()?;
                 format!("service {name}: {count} of {total} tasks wait for a node: {reason}")
@@ -343,19 +388,47 @@ impl Case<'_> {
             ),
             ..cause
         };
-        let mut left: Vec<_> = service.spec.depends_on.iter().collect();
-        let mut seen = BTreeSet::new();
+        if let Some(gate) = service.gate.as_ref().filter(|gate| gate.is_closed) {
+            let is_held = |task: &&Task| {
+                task.node.is_none() && scheduler::dependencies::is_first(self.state, task)
+            };
+            // Scaling adds tasks of the earlier version.
+            if self.goal.aim == Aim::Tasks && !self.tally.newest.iter().any(is_held) {
+                return None;
+            }
+            return Some(waits(
+                self.failed_dependency()
+                    .unwrap_or_else(|| self.tally.failure(gate.to_string(), None)),
+            ));
+        }
+        self.failed_dependency().map(waits)
+    }
+
+    fn failed_dependency(&self) -> Option<Failure> {
+        let service = self.tally.service;
+        let mut left: Vec<_> = scheduler::dependencies::awaited(self.state, service).collect();
+        let (mut seen, mut held) = (BTreeSet::new(), None);
         while let Some(dependency) = left.pop() {
             let name = &dependency.service;
             let Some(other) = self.state.service_named(name) else {
                 let reason = format!("service {name} does not exist");
-                return Some(waits(self.tally.failure(reason, None)));
+                return Some(self.tally.failure(reason, None));
             };
             if other.waiting && seen.insert(name) {
-                left.extend(&other.spec.depends_on);
+                left.extend(scheduler::dependencies::awaited(self.state, other));
             }
             if let Some(cause) = self.failed_step(other).filter(|_| other.waiting) {
-                return Some(waits(cause));
+                return Some(cause);
+            }
+            if let Some(gate) = other
+                .gate
+                .as_ref()
+                .filter(|gate| gate.is_closed && other.waiting)
+            {
+                held = Some(
+                    self.tally
+                        .failure(format!("{dependency}, but {gate}"), None),
+                );
             }
             if other.waiting || other.is_updating() {
                 continue;
@@ -363,13 +436,13 @@ impl Case<'_> {
             let tally = Tally::of(self.state, other, Aim::Tasks);
             if dependency.condition == Condition::Healthy && tally.has_completed() {
                 let reason = format!("{dependency}, but it has ended");
-                return Some(waits(tally.failure(reason, tally.newest.first().copied())));
+                return Some(tally.failure(reason, tally.newest.first().copied()));
             }
             if let Some(cause) = (Case { tally, ..*self }).failure() {
-                return Some(waits(cause));
+                return Some(cause);
             }
         }
-        None
+        held
     }
 
     /// Judges a service whose tasks all run or have completed.

@@ -41,16 +41,22 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
             }
         }
     }
-    let is_awaited = |(task, port): &(&Task, ClosedPort)| {
+    let awaited_until = |(task, port): &(&Task, ClosedPort)| {
         let limit = match (is_served, port.listens_elsewhere()) {
             _ if is_served && answers(&[task], None) => FURTHER,
             (false, true) => ELSEWHERE.max(case.goal.patience),
             (false, false) => SILENT.max(case.goal.patience),
             (true, _) => SILENT,
         };
-        case.now.since(task.status.at) < limit
+        task.status.at.after(limit)
     };
-    if closed.iter().any(is_awaited) {
+    if let Some(last) = closed
+        .iter()
+        .max_by_key(|one| awaited_until(one))
+        .filter(|one| case.now < awaited_until(one))
+    {
+        let what = format!("waits for port {} of task {}", last.1.target, last.0.name());
+        report.progress.outlook = Some(case.until(&what, Some(awaited_until(last))));
         return;
     }
     let spec = &case.tally.service.spec;
@@ -59,6 +65,14 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
         let reason = format!("service {name} does not answer: {port}");
         report.verdict = Verdict::Failed(case.tally.failure(reason, Some(task)));
         return;
+    }
+    let service = case.tally.service;
+    if service.former_ports.is_some()
+        && !service.is_held()
+        && !service.is_updating()
+        && !running.is_empty()
+    {
+        return await_handover(case, closed.first(), report);
     }
     report.verdict = Verdict::Converged;
     closed.sort_by_key(|(_, port)| port.target);
@@ -83,6 +97,26 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
             });
         }
     }
+}
+
+/// Judges a service that has not got its new ports, because the target of one is closed or its tasks are still watched.
+fn await_handover(case: &Case<'_>, closed: Option<&(&Task, ClosedPort)>, report: &mut Report) {
+    let limit = SILENT.max(case.goal.patience) + case.monitor();
+    let left = limit.saturating_sub(case.quiet_for());
+    if !left.is_zero() {
+        report.progress.outlook = Some(case.until(
+            "waits for the targets of its new ports",
+            Some(case.now.after(left)),
+        ));
+        return;
+    }
+    let cause = closed.map_or("a target is closed".to_owned(), |(_, port)| {
+        port.to_string()
+    });
+    let name = &case.tally.service.spec.name;
+    let reason =
+        format!("service {name} does not get its new ports, and the earlier ones stay: {cause}");
+    report.verdict = Verdict::Failed(case.tally.failure(reason, closed.map(|(task, _)| *task)));
 }
 
 /// Whether one of the tasks answers on this port, or on any.

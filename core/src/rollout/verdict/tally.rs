@@ -43,6 +43,8 @@ pub struct Progress {
     pub job: Option<JobProgress>,
     /// All tasks run, and count once they have run for this long.
     pub watching: Option<Duration>,
+    /// What the verdict waits for, and for how long. It changes every second.
+    pub outlook: Option<String>,
 }
 
 /// The progress of tasks that run to completion.
@@ -78,8 +80,8 @@ impl Progress {
 
 /// Whether the tasks of a service are meant to end: it is a job, or another service waits for its completion.
 pub(crate) fn is_one_time(state: &State, service: &Service) -> bool {
-    let others = state.services().filter(|other| !other.removing);
-    let mut awaited = others.flat_map(|other| &other.spec.depends_on);
+    let others = state.present_and_held_specs();
+    let mut awaited = others.flat_map(|other| &other.depends_on);
     service.spec.mode.is_job()
         || (may_end(service)
             && awaited.any(|one| {
@@ -189,6 +191,7 @@ impl<'a> Tally<'a> {
             nowhere: orchestrator::nowhere(self.state, service).filter(|_| self.total == 0),
             job: self.job,
             watching: None,
+            outlook: None,
         }
     }
 
@@ -199,7 +202,10 @@ impl<'a> Tally<'a> {
         {
             return vec![job.spec.name.clone()];
         }
-        let waits = service.spec.depends_on.iter().filter(|_| service.waiting);
+        let waits =
+            scheduler::dependencies::awaited(self.state, service).filter(|_| service.waiting);
+        let waits =
+            waits.filter(|other| scheduler::dependencies::check(self.state, other).is_err());
         waits.map(|other| other.service.clone()).collect()
     }
 

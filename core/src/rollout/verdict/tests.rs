@@ -202,7 +202,7 @@ fn an_update_counts_only_new_tasks_and_fails_in_dockers_words() {
     for (action, expected) in [
         (
             FailureAction::Pause,
-            "service update paused: update paused due to failure or early termination of task T (web.1: exit (3))",
+            "service update paused: web.1: exit (3) (update paused due to failure or early termination of task T)",
         ),
         (
             FailureAction::Rollback,
@@ -474,6 +474,13 @@ fn a_service_fails_if_no_published_port_answers() {
 
 #[test]
 fn a_version_that_does_not_answer_replaces_no_further_task() {
+    check_deaf_version(&[], 400, "no progress in 600 s: nothing listens on 8080");
+    let cause = "a wrong port: nothing listens on 8080; the task listens on 80";
+    check_deaf_version(&["0.0.0.0:80"], 20, cause);
+}
+
+/// The update is open after these seconds, and has failed after twice as many.
+fn check_deaf_version(sockets: &[&str], seconds: u64, cause: &str) {
     let mut waiting = Waiting::converged(2, |spec| {
         spec.ports = vec![ingress(80, 8080)];
         spec.update.order = Some(UpdateOrder::StartFirst);
@@ -483,12 +490,17 @@ fn a_version_that_does_not_answer_replaces_no_further_task() {
     }
     waiting.world.update(1, |spec| spec.task.force_update += 1);
     waiting.again(Aim::Update);
-    waiting.probe(&[8080], &["0.0.0.0:80"]);
+    waiting.probe(&[8080], sockets);
+    let outlook = waiting.report().progress.outlook.unwrap();
+    assert!(
+        outlook.starts_with("task web.1 has not opened its port; gives up in "),
+        "{outlook}"
+    );
     for expected in [
         "open",
-        "service update paused: update paused due to no progress in 600 s: nothing listens on 8080; the task listens on 80 (web)",
+        &format!("service update paused: update paused due to {cause} (web)"),
     ] {
-        waiting.world.pass(Duration::from_secs(400));
+        waiting.world.pass(Duration::from_secs(seconds));
         waiting.world.settle();
         assert_eq!(waiting.verdict(), expected);
         let members = waiting.world.members();

@@ -37,7 +37,7 @@
 //! | the node's daemon restarts | no effect | the new daemon stops the container |
 //! | the leader changes, or there is none | the next leader continues | the command continues |
 //! | the node is lost or drained, or a volume is held | the step is stopped, and starts again | the task is stopped for good |
-//! | no node can run the task | the deployment fails, and the step keeps waiting | the job is removed after [`PLACE_WITHIN`] |
+//! | no node can run the task | the deployment fails, and the step is withdrawn | the job is removed after [`PLACE_WITHIN`] |
 //! | a rollback or another version comes | a running step may finish; the new steps wait for it | no effect |
 //! | a user removes the job | a step that is still needed starts again | the task is stopped |
 

@@ -117,7 +117,7 @@ pub(crate) fn overdue<'a>(
     let job = &task.service_name;
     Some(Failed {
         reason: format!(
-            "pre_start step {job} has not ended within {seconds} s, and still runs: wait for it, or stop it with \
+            "pre_start step {job} has not ended within {seconds} s, and still runs: wait for it and deploy again, or stop it with \
              `swarmlet service rm {job}`; x-update-progress-deadline sets this limit"
         ),
         task: Some(task),
@@ -125,7 +125,7 @@ pub(crate) fn overdue<'a>(
 }
 
 /// The running task of the step that a service waits for, and when it becomes [`overdue`].
-pub(super) fn due<'a>(state: &'a State, service: &Service) -> Option<(&'a Task, Timestamp)> {
+pub(crate) fn due<'a>(state: &'a State, service: &Service) -> Option<(&'a Task, Timestamp)> {
     let (Pending::Running(job) | Pending::Behind(job)) = pending(state, service)? else {
         return None;
     };
@@ -190,7 +190,9 @@ pub(super) fn kept_until(state: &State, parent: &Service, job: &Service) -> Opti
     // To stop a migration halfway could be worse than to let it finish.
     let has_begun =
         |task: &Task| task.is_member() && task.is_live() && task.status.state > TaskState::Ready;
-    let is_needed = parent.waiting && !is_stranded(state, parent, job);
+    // A step that has not begun must not run after its deployment has failed.
+    let is_too_late = parent.has_closed_gate() && failed_task(state, job).is_none();
+    let is_needed = parent.waiting && !is_too_late && !is_stranded(state, parent, job);
     if (is_current && (is_needed || has_completed(state, job)))
         || state.tasks_of(&job.id).any(has_begun)
     {

@@ -29,7 +29,7 @@
 mod fallback;
 mod global;
 mod job;
-mod ports;
+pub(crate) mod ports;
 mod reap;
 mod reconcile_slot;
 mod replicated;

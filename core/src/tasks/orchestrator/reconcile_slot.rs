@@ -192,7 +192,7 @@ fn swap(
 /// task had to leave its node, and that node is back. The update creates another task when it reaches the slot.
 fn is_second_writer(service: &Service, old: &Task, new: &Task) -> bool {
     let config = service.update_config();
-    config.order() == UpdateOrder::StopFirst
+    service.update_order() == UpdateOrder::StopFirst
         && config.bounds(service.spec.mode, 1).is_none()
         && new.desired == TaskState::Running
         && new.status.state < TaskState::Starting

@@ -40,6 +40,7 @@ use crate::model::{
     Bounds, FailureAction, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus, Version,
 };
+use crate::operations;
 use crate::restart_policy::is_over;
 use crate::scheduler;
 use crate::state::State;
@@ -87,7 +88,7 @@ pub(crate) fn rollout(
     let bounds = config.bounds(service.spec.mode, wanted);
     let mut rollout = Rollout {
         phase: Phase::Idle,
-        waits: bounds.is_some() || config.order() == UpdateOrder::StopFirst,
+        waits: bounds.is_some() || service.update_order() == UpdateOrder::StopFirst,
         has_one_writer: service.has_one_writer(),
         fallback: fallback::version(state, service, now),
         replace: BTreeSet::new(),
@@ -286,7 +287,7 @@ impl Update<'_> {
 
     /// Docker's mode: one order for all slots.
     fn in_order(&self, rollout: &mut Rollout, seats: &mut usize) {
-        let start_first = self.config.order() == UpdateOrder::StartFirst;
+        let start_first = self.service.update_order() == UpdateOrder::StartFirst;
         let mut is_between = start_first && self.is_between();
         for change in &self.slots {
             let Some((old, new)) = change.pair() else {
@@ -407,11 +408,11 @@ impl Update<'_> {
     }
 
     /// Whether a task can never start while its old one runs: no other node can run it, and the two may not run on
-    /// one node. Such a slot is always replaced stop-first. A lack of resources does not count, because it may
-    /// end.
+    /// one node. Such a slot is always replaced stop-first. A lack of resources may end, and counts only if
+    /// the user has not asked for start-first.
     fn excludes(&self, old: &Task, new: &Task) -> bool {
         self.is_blocked(new, old)
-            && scheduler::excludes(self.state, old, new)
+            && (self.config.order.is_none() || scheduler::excludes(self.state, old, new))
             // The reason recorded in the task may be out of date.
             && scheduler::is_homeless(self.state, new)
     }
@@ -451,6 +452,9 @@ impl Update<'_> {
         let overdue = progress_deadline(self.state, self.service)
             .is_some_and(|deadline| deadline <= self.now);
         overdue.then(|| {
+            if let Some((port, _)) = ports::misdirected(self.state, self.service) {
+                return self.fail(&format!("a wrong port: {port}"));
+            }
             let seconds = config.progress_deadline().as_secs();
             // The pause may stop this task, and with it the evidence.
             let new = self.slots.iter().filter_map(|change| change.new);
@@ -529,10 +533,11 @@ fn is_new(service: &Service, task: &Task) -> bool {
 
 /// When an update without progress counts as failed. Only the first attempt of a slot is progress; repeated
 /// restarts are not.
-fn progress_deadline(state: &State, service: &Service) -> Option<Timestamp> {
+pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Timestamp> {
     let config = service.update_config();
     let status = service.update_status.as_ref()?;
-    if config.progress_deadline().is_zero() {
+    let held_until = operations::held_until(state, service);
+    if config.progress_deadline().is_zero() || held_until == Some(operations::STILL_HELD) {
         return None;
     }
     let last = state
@@ -544,7 +549,9 @@ fn progress_deadline(state: &State, service: &Service) -> Option<Timestamp> {
         })
         .map(|task| task.status.at)
         .chain(service.release().map(|release| release.since))
+        .chain(held_until)
         .fold(status.started_at, Timestamp::max);
     let patience = config.progress_deadline() + config.delay() + config.monitor();
-    Some(last.after(patience))
+    let wrong_port = ports::misdirected(state, service).map(|(_, at)| at);
+    wrong_port.into_iter().chain([last.after(patience)]).min()
 }

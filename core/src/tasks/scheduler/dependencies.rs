@@ -4,6 +4,8 @@
 //! tasks stay pending, and an update replaces nothing. Replacements of tasks that ended or lost their node start at
 //! once, because a service must recover even if others do not. They get the earlier version, as do additional slots.
 //!
+//! In a deployment, its gate comes before this wait (`rollout/deployment/gate.rs`).
+//!
 //! A new service waits too, and so does a paused update that is continued. A rollback does not wait.
 //!
 //! The `pre_start` steps of a service run during the same wait, once its dependencies are ready (`core::one_off`).
@@ -23,10 +25,13 @@ use std::collections::BTreeSet;
 
 use super::eligible::wanted;
 use crate::command::Command;
-use crate::model::{Condition, Dependency, Service, ServiceId, Task, TaskState, Timestamp};
+use crate::model::{
+    Condition, Dependency, NAMESPACE_LABEL, Service, ServiceId, Task, TaskState, Timestamp,
+};
 use crate::one_off::steps;
 use crate::random::Random;
 use crate::restart_policy::is_over;
+use crate::rules;
 use crate::state::State;
 
 /// Ends the wait of a service whose dependencies are all ready, and whose steps have completed.
@@ -96,11 +101,35 @@ fn missing(state: &State, service: &Service) -> Option<String> {
 
 /// `None` if all dependencies of the service are ready.
 fn unready(state: &State, service: &Service) -> Option<String> {
-    let mut dependencies = service.spec.depends_on.iter();
-    dependencies.find_map(|dependency| check(state, dependency).err())
+    if let Some(gate) = &service.gate {
+        return Some(gate.to_string());
+    }
+    awaited(state, service).find_map(|dependency| check(state, dependency).err())
 }
 
-fn check(state: &State, dependency: &Dependency) -> Result<(), String> {
+/// The dependencies that a new version waits for. After a failed deployment, a user who updates a service repairs the
+/// stack: only dependencies that are being repaired too count then.
+pub(crate) fn awaited<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a Dependency> {
+    let stack = service.spec.labels.get(NAMESPACE_LABEL);
+    let latest = stack.and_then(|stack| state.history(stack).pop());
+    let failed_at = latest.and_then(|it| it.failure.as_ref().and(it.ended_at));
+    let failed_at =
+        failed_at.filter(|_| service.gate.is_none() && rules::is_in_force(state, rules::GATES));
+    let counts = move |dependency: &&Dependency| {
+        let other = state.service_named(&dependency.service);
+        failed_at
+            .zip(other)
+            .is_none_or(|(at, other)| other.updated_at > at && !other.has_closed_gate())
+    };
+    let all = service.spec.depends_on.iter();
+    all.filter(|_| !service.spec.is_triggered()).filter(counts)
+}
+
+/// Whether a dependency has reached its condition.
+pub(crate) fn check(state: &State, dependency: &Dependency) -> Result<(), String> {
     let Some(other) = state.service_named(&dependency.service) else {
         return Err(format!("{dependency}, and does not exist"));
     };

@@ -145,6 +145,23 @@ pub(crate) fn is_homeless(state: &State, task: &Task) -> bool {
     state.nodes().all(|node| admit(state, node, task).is_err())
 }
 
+/// Whether the data of a task's volumes is gone, or on several nodes. Only a user can change that.
+pub(crate) fn lacks_data(state: &State, task: &Task) -> bool {
+    let volumes = tied_volumes(state, task);
+    let mut known = volumes.iter().filter_map(|name| state.volume(name));
+    !known.any(|volume| crate::volumes::unconfirmed(state, volume).is_some())
+        && Homes::default()
+            .find(state, &volumes, &task.plain_volumes())
+            .is_err()
+}
+
+/// The volumes that tie a task to a node.
+fn tied_volumes(state: &State, task: &Task) -> Vec<String> {
+    let mut volumes = task.volumes();
+    volumes.retain(|name| !state.volume(name).is_some_and(|volume| volume.is_per_node));
+    volumes
+}
+
 /// Whether a task prevents another task of its service from running on the same node, even with enough capacity:
 /// both need the same port of the node, or the service allows no more tasks there.
 pub(crate) fn excludes(state: &State, old: &Task, new: &Task) -> bool {
@@ -207,8 +224,7 @@ fn place<'a>(
         decisions.extend(tasks.iter().filter_map(waits));
         return tasks.len();
     }
-    let mut volumes = first.volumes();
-    volumes.retain(|name| !state.volume(name).is_some_and(|volume| volume.is_per_node));
+    let volumes = tied_volumes(state, first);
     let plain = first.plain_volumes();
     let home = given.homes.find(state, &volumes, &plain);
     let mut refusals = Refusals::default();

@@ -33,6 +33,7 @@
 //! | the node of a task is lost | another node repeats the task within the same run |
 //! | the job is changed during a run | started tasks finish; a run without such a task continues with the new version |
 //! | the schedule is changed, or the job is scaled up from zero | earlier due times do not count |
+//! | a deployment holds back its new version | it runs the old one; a new job does not run, and its due times do not count |
 //! | the cluster is restored on a new host | nothing starts until its volumes have returned |
 
 #[cfg(test)]
@@ -93,7 +94,7 @@ pub(crate) fn time_limit(service: &Service, run: &JobRun) -> Option<Timestamp> {
 
 fn jobs(state: &State) -> impl Iterator<Item = &Service> {
     let services = state.services();
-    services.filter(|service| service.spec.is_triggered() && !service.removing)
+    services.filter(|service| service.spec.is_triggered() && !service.removing && !service.waiting)
 }
 
 /// A due time that has passed and was not handled.

@@ -44,7 +44,7 @@ pub(super) fn derive(state: &State, listeners: &[Listener]) -> Https {
         })
     });
     Https {
-        certificates: certificates(state),
+        certificates: certificates(state, listeners),
         challenges: challenges.collect(),
         redirect: redirect(state, listeners),
     }
@@ -66,10 +66,13 @@ pub(super) fn share_proxies(listeners: &mut [Listener]) {
     }
 }
 
-fn certificates(state: &State) -> Vec<ServerCertificate> {
+fn certificates(state: &State, listeners: &[Listener]) -> Vec<ServerCertificate> {
     let mut by_name = BTreeMap::new();
-    for service in state.services().filter(|service| !service.removing) {
-        for tls in service.spec.tls() {
+    for listener in listeners {
+        if let Some((service, tls)) = state
+            .service(&listener.service)
+            .zip(listener.options.tls.as_ref())
+        {
             let found = |name| Some((name, certificate(state, service, tls, name)?));
             by_name.extend(tls.names.iter().map(String::as_str).filter_map(found));
         }
@@ -116,7 +119,8 @@ fn redirect(state: &State, listeners: &[Listener]) -> Option<Redirect> {
     let port = PortTls::HTTP_PORT;
     // Ports with mode=host count as well, although they have no listener.
     let services = state.services().filter(|service| !service.removing);
-    let mut ports = services.flat_map(|service| &service.spec.ports);
+    let mut ports =
+        services.flat_map(|service| service.spec.ports.iter().chain(service.settled_ports()));
     let is_taken = ports.any(|own| own.prevents_redirects(to.ip));
     let listen = ListenAddress { port, ..to };
     (!is_taken).then_some(Redirect { listen, to })

@@ -140,12 +140,12 @@ pub enum EndpointState {
 /// no listener any more, so its port is free at once.
 #[must_use]
 pub fn derive(state: &State) -> Table {
-    let mut listeners: Vec<Listener> = state
-        .services()
-        .filter(|service| !service.removing)
-        .flat_map(|service| ingress(&service.spec.ports).map(|port| listener(state, service, port)))
+    let served = crate::handover::served(state);
+    let mut listeners: Vec<Listener> = served
+        .iter()
+        .map(|(service, port)| listener(state, service, port))
         .collect();
-    listeners.sort_by_key(|listener| listener.listen);
+    listeners.sort_by(|one, other| (one.listen, &one.service).cmp(&(other.listen, &other.service)));
     https::share_proxies(&mut listeners);
     Table {
         version: state.version(),

@@ -44,7 +44,7 @@ fn old_tasks_keep_serving_while_an_update_changes_the_target() {
     world.update(1, |spec| spec.ports[0].target = 9000);
     assert_eq!(lines(&world), before);
     world.update(1, |spec| spec.ports = vec![ingress(7000, 9000)]);
-    assert_eq!(lines(&world), ["7000 ng"]);
+    assert_eq!(lines(&world), [&before[0], "7000 ng", &before[1]]);
 }
 
 #[test]
@@ -66,7 +66,9 @@ fn a_route_never_leads_to_the_target_of_another_route() {
     let task = world.members().remove(0);
     let targets = [route("/b", 92), route("/c", 93)].map(|port| port_of(&task, &port).target);
     assert_eq!(targets, [82, 93]);
-    assert_eq!(lines(&world), ["80 ng 10.0.0.1:20001", "80 ng"]);
+    // /a stays until a task of the new version is ready.
+    let served = "80 ng 10.0.0.1:20001";
+    assert_eq!(lines(&world), [served, served, "80 ng"]);
 }
 
 #[test]

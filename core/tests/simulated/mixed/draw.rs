@@ -6,7 +6,7 @@ use swarmlet_core::random::Random;
 type Incident = fn(&mut Draw);
 
 /// What may happen besides deployments, and how often.
-const INCIDENTS: [(usize, Incident); 18] = [
+const INCIDENTS: [(usize, Incident); 19] = [
     (1, |it| it.say("retry")),
     (2, |it| it.say("stack-rollback")),
     (2, |it| it.say("rollback SERVICE")),
@@ -25,6 +25,7 @@ const INCIDENTS: [(usize, Incident); 18] = [
     (3, |it| it.say("move data|data|files NODE 1s|5s|15s")),
     (1, |it| it.say("restore data|files 1s|5s")),
     (2, Draw::repin),
+    (2, Draw::reroute),
     (1, |it| it.say("scale cron 0|0|1")),
     (2, |it| it.for_a_while("drain", "active")),
     (2, |it| {
@@ -107,7 +108,9 @@ impl Draw {
         self.server(
             100,
             "web",
-            &format!("port=80:80 {shape} {parts} |after=db:healthy after=migrate:completed"),
+            &format!(
+                "port=80:80|route=/ {shape} {parts} |after=db:healthy after=migrate:completed"
+            ),
         );
         self.server(75, "worker", "|after=web:started|after=web:healthy |replicas=2 ||volume=files:/files |||sidecar=healthy |||step=exit=12s");
         self.server(
@@ -155,6 +158,14 @@ impl Draw {
         self.say(&format!("file db on={node}"));
         self.say(&format!("update db on={node}"));
         self.repairs.push(format!("move data {node} 2s"));
+    }
+
+    /// Gives the API a part of the site, or all of it.
+    fn reroute(&mut self) {
+        let (web, api) = self.pick(&[("/", "/api"), ("/old", "/")]);
+        self.say(&format!("file web route={web}"));
+        self.say(&format!("file api route={api}"));
+        self.deploy(50);
     }
 
     fn for_a_while(&mut self, fault: &str, repair: &str) {

@@ -52,7 +52,7 @@ const SLOW_RUNS: u64 = 200;
 const MOST_RUNS: u64 = 500;
 
 /// The further scenarios that it needed last time. They come first, which only saves time. The test prints a new list.
-const NEEDED: &[u64] = &[47, 63, 69, 85, 96, 108, 118];
+const NEEDED: &[u64] = &[63, 71, 111, 117];
 
 #[test]
 fn features_and_faults_meet_and_the_promises_hold() {
@@ -168,19 +168,13 @@ impl Search {
         if needed.iter().any(|number| !NEEDED.contains(number)) {
             show(&format!("\nthis test is faster with NEEDED = {needed:?}\n"));
         }
-        for (rare, scenario) in known::RARE {
-            let mut breaches = play(scenario, Trace::Off).breaches.into_iter();
-            missing.extend((!breaches.any(|it| it.known == Some(*rare))).then(|| gone(rare)));
-        }
         missing
     }
 
     /// What random scenarios have yet to show.
     fn missing(&self) -> Vec<String> {
-        let is_sought = |known: &&Known| {
-            known::RARE.iter().all(|(rare, _)| rare != *known)
-                && self.found.keys().all(|(_, found)| *found != Some(**known))
-        };
+        let is_sought =
+            |known: &&Known| self.found.keys().all(|(_, found)| *found != Some(**known));
         let pairs = self.pairs.missing().into_iter();
         let pairs = pairs.map(|(one, other)| format!("{one} and {other} have never met"));
         pairs

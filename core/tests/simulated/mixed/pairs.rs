@@ -16,7 +16,9 @@ type IsAtWork = fn(&Simulation) -> bool;
 
 const FEATURES: [(&str, IsAtWork); 12] = [
     ("depends", |it| {
-        service(it, |one| one.waiting && !one.spec.depends_on.is_empty())
+        service(it, |one| {
+            one.gate.is_some() || (one.waiting && !one.spec.depends_on.is_empty())
+        })
     }),
     ("step", |it| {
         task(it, |one| step_of(&it.state, one).is_some())

@@ -21,6 +21,8 @@ pub(super) struct Stack {
     pub(super) asked: Vec<ServiceSpec>,
     /// The services that the user has updated since.
     pub(super) updated: BTreeSet<String>,
+    /// Whether the user has rolled back a single service since.
+    pub(super) has_rolled_back: bool,
 }
 
 impl Stack {
@@ -75,6 +77,7 @@ impl Stack {
         start(simulation, changes, |new| new.rolls_back = rolls_back)?;
         self.asked = asked;
         self.updated.clear();
+        self.has_rolled_back = false;
         Ok(())
     }
 
@@ -105,7 +108,10 @@ impl Stack {
                 ensure!(spec != service.spec, "it has that number");
                 simulation.update(name, |edited| *edited = spec)?;
             }
-            ("rollback", []) => drop(simulation.roll_back(name)?),
+            ("rollback", []) => {
+                simulation.roll_back(name)?;
+                self.has_rolled_back = true;
+            }
             ("rebalance", []) => {
                 let (start, _) =
                     rebalance::start(&simulation.state, &service.id).context("it is even")?;
@@ -155,6 +161,18 @@ impl Stack {
 
     pub(super) fn spec(&self, name: &str) -> Option<&ServiceSpec> {
         self.asked.iter().find(|spec| spec.name == name)
+    }
+
+    /// Whether a service must wait for the steps or the release of `guard`, because of their common image. What a guard
+    /// depends on comes before that guard, and perhaps before the others that wait for it.
+    pub(super) fn shields(&self, guard: &str, name: &str) -> bool {
+        let image = |name| self.spec(name).map(|it| &it.task.containers[0].image);
+        let mut with_steps = self.asked.iter().filter(|it| !it.pre_start.is_empty());
+        let has_steps = self.spec(guard).is_some_and(|it| !it.pre_start.is_empty());
+        guard != name
+            && image(guard) == image(name)
+            && !self.depends(guard, name)
+            && (has_steps || !with_steps.any(|it| self.depends(&it.name, name)))
     }
 
     /// Whether a service depends on another one, directly or not.

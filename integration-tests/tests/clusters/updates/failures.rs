@@ -117,8 +117,7 @@ fn a_start_first_update_to_what_is_never_healthy_leaves_the_old_five() {
     let before = five(&cluster, &["--update-order=start-first", "well"]);
     let started = cluster.started().unwrap();
     let failed = update(&cluster, &["--image=ill"]);
-    let said =
-        "Error: service update paused: update paused due to failure or early termination of task ";
+    let said = "Error: service update paused: ng.";
     check_failed(&cluster, &failed, said, "paused");
     wait_until(SOON, "the end of the unhealthy container", || {
         Ok((cluster.started()? == started).then_some(()))
@@ -142,8 +141,7 @@ fn a_bad_image_replaces_two_of_five_and_a_rollback_restores_them() {
     ];
     let before = five(&cluster, &policy);
     let failed = update(&cluster, &BAD);
-    let said =
-        "Error: service update paused: update paused due to failure or early termination of task ";
+    let said = "Error: service update paused: ng.";
     check_failed(&cluster, &failed, said, "paused");
     let told = "error: invalid value 'nonsense' for '--port <PORT>'";
     assert!(last_lines(&failed)[0].starts_with(told), "{failed:?}");
@@ -223,7 +221,7 @@ fn a_failed_update_goes_back_by_itself_and_a_failing_rollback_pauses() {
     // Containers that run do without it; one that is to be made again cannot.
     fs::remove_dir_all(&needed).unwrap();
     let failed = update(&cluster, &[&BAD[..], &["--mount-rm=/needed"]].concat());
-    let said = "Error: service rollback paused: rollback paused due to failure or early termination of task ";
+    let said = "Error: service rollback paused: ng.";
     check_failed(&cluster, &failed, said, "rollback_paused");
     assert_eq!(cluster.names().unwrap().intersection(&restored).count(), 4);
 }

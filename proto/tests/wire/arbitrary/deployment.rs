@@ -18,6 +18,25 @@ fn failure() -> impl Strategy<Value = Option<Failure>> {
     }))
 }
 
+pub(super) fn gate() -> impl Strategy<Value = Gate> {
+    let milestones = [
+        Milestone::Steps,
+        Milestone::Promotion,
+        Milestone::Success,
+        Milestone::Takeover,
+    ];
+    let prerequisite = (text(), one_of(&milestones))
+        .prop_map(|(service, milestone)| Prerequisite { service, milestone });
+    (any::<(u32, Option<u32>, bool)>(), vec(prerequisite, 0..3)).prop_map(
+        |((deployment, replicas, is_closed), after)| Gate {
+            deployment,
+            after,
+            replicas,
+            is_closed,
+        },
+    )
+}
+
 fn change() -> BoxedStrategy<StackChange> {
     prop_oneof![
         network().prop_map(|Network { id, spec, .. }| StackChange::PutNetwork { id, spec }),
@@ -28,6 +47,7 @@ fn change() -> BoxedStrategy<StackChange> {
         }),
         file_id().prop_map(StackChange::RestoreFile),
         file_id().prop_map(StackChange::RetireFile),
+        (service_id(), gate()).prop_map(|(id, Gate { after, .. })| StackChange::Gate { id, after }),
         (service_id(), service_spec().boxed()).prop_map(|(id, spec)| StackChange::PutService {
             id,
             spec: Box::new(spec)
@@ -126,6 +146,12 @@ pub(crate) fn staged() -> impl Strategy<Value = Staged> {
 
 pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
     vec![
+        (service_id(), deployment_id())
+            .prop_map(|(id, deployment)| Command::OpenGate { id, deployment })
+            .boxed(),
+        (service_id(), version())
+            .prop_map(|(id, expected)| Command::HandOver { id, expected })
+            .boxed(),
         (deployment_id(), any::<u32>(), change())
             .prop_map(|(id, position, change)| Command::StageChange {
                 id,

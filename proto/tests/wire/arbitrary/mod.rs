@@ -153,7 +153,12 @@ fn service() -> impl Strategy<Value = Service> {
             option::of(rebalance()),
             (lifecycle::scaling(), job_run::runs()),
             service_addresses(),
-            any::<[bool; 2]>(),
+            any::<[bool; 3]>(),
+            (
+                option::of(deployment::gate()),
+                option::of(vec(port_spec(), 0..2)),
+            )
+                .boxed(),
         ),
     )
         .prop_map(
@@ -166,7 +171,13 @@ fn service() -> impl Strategy<Value = Service> {
                 spec_version,
                 previous_spec,
                 update_status,
-                (rebalance, (scaling, runs), addresses, [waiting, removing]),
+                (
+                    rebalance,
+                    (scaling, runs),
+                    addresses,
+                    [waiting, removing, prefers_start_first],
+                    (gate, former_ports),
+                ),
             )| Service {
                 id,
                 version,
@@ -179,6 +190,9 @@ fn service() -> impl Strategy<Value = Service> {
                 rebalance,
                 addresses,
                 waiting,
+                gate,
+                former_ports,
+                prefers_start_first,
                 scaling,
                 runs,
                 removing,

@@ -152,9 +152,11 @@ impl Watch for HoldsDoNotCount {
         else {
             return;
         };
-        if reason.contains("waits for the ") && reason.contains(" of volume") {
-            let breach = Breach::new("a hold fails no deployment", reason.clone());
-            breaches.push(breach.known_if(true, Known::HoldFailsDeployment));
+        if reason.contains("waits for the ")
+            && reason.contains(" of volume")
+            && !sight.stack.has_rolled_back
+        {
+            breaches.push(Breach::new("a hold fails no deployment", reason.clone()));
         }
     }
 }

@@ -3,6 +3,7 @@
 
 mod data;
 mod order;
+mod routes;
 mod work;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(data::HoldsDoNotCount),
         Box::<order::StepsFirst>::default(),
         Box::<order::Gate>::default(),
+        Box::<routes::RoutesWait>::default(),
         Box::<work::DueTimes>::default(),
         Box::<work::WholeWork>::default(),
     ]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    Deployment, DeploymentId, Service, ServiceSpec, Task, TaskId, TaskState, UpdateState,
+    Deployment, DeploymentId, ReleasePhase, Service, ServiceSpec, Task, TaskState,
 };
 
-use super::{Breach, Known, Sight, Watch, image};
+use super::{Breach, Sight, Watch, image};
 use crate::deployments::STACK;
 
 /// The name of a service, and an image.
@@ -50,19 +50,17 @@ impl Watch for StepsFirst {
                 ))
             };
             breaches.extend(missing(parent, count));
-            // `Gate` watches services that depend on each other.
-            let is_unrelated = |other: &&ServiceSpec| {
+            let is_awaited = |other: &&ServiceSpec| {
                 stack
                     .spec(&name)
                     .is_some_and(|own| own.pre_start.is_empty())
-                    && other.name != name
+                    && stack.shields(&other.name, &name)
                     && other.task.containers[0].image == image
-                    && !stack.depends(&name, &other.name)
-                    && !stack.depends(&other.name, &name)
+                    && !stack.updated.contains(&name)
             };
-            let others = with_steps().filter(is_unrelated);
+            let others = with_steps().filter(is_awaited);
             let early = others.filter_map(|other| missing(&other.name, other.pre_start.len()));
-            breaches.extend(early.map(|breach| breach.known_if(true, Known::SharedImageIsNotHeld)));
+            breaches.extend(early);
         }
     }
 }
@@ -72,14 +70,12 @@ impl Watch for StepsFirst {
 #[derive(Default)]
 pub(super) struct Gate {
     started: BTreeSet<Version>,
-    /// The tasks that had no node while their service waited.
-    pending: BTreeSet<TaskId>,
     deployment: Option<DeploymentId>,
     images: Vec<String>,
     /// The services whose update has completed in this deployment, or that needed none.
     through: BTreeSet<String>,
-    /// Those whose update was paused or rolled back instead.
-    failed: BTreeSet<String>,
+    /// Those whose release of these images has begun, and was not promoted.
+    on_trial: BTreeSet<String>,
     /// The services that still waited when it failed.
     held: Option<BTreeSet<String>>,
 }
@@ -94,15 +90,6 @@ impl Watch for Gate {
             return;
         };
         self.follow(sight, latest);
-        let waiting = state
-            .services()
-            .filter(|it| it.waiting)
-            .flat_map(|it| state.tasks_of(&it.id));
-        self.pending.extend(
-            waiting
-                .filter(|it| it.node.is_none())
-                .map(|it| it.id.clone()),
-        );
         for task in state
             .tasks()
             .filter(|it| it.is_live() && it.node.is_some() && it.desired == TaskState::Running)
@@ -132,23 +119,8 @@ impl Gate {
             .map(|it| it.task.containers[0].image.clone());
         let images: Vec<String> = images.collect();
         if self.images != images {
-            (self.images, self.through, self.failed) = (images, BTreeSet::new(), BTreeSet::new());
+            (self.images, self.through, self.on_trial) = (images, BTreeSet::new(), BTreeSet::new());
         }
-        let has_failed = |it: &&Service| {
-            it.update_status.iter().any(|it| {
-                it.is_paused()
-                    || matches!(
-                        it.state,
-                        UpdateState::RollbackStarted | UpdateState::RollbackCompleted
-                    )
-            })
-        };
-        let failed = sight
-            .state
-            .services()
-            .filter(has_failed)
-            .filter(|it| !it.waiting);
-        self.failed.extend(failed.map(|it| it.spec.name.clone()));
         for spec in &latest.services {
             let is_through = |it: &Service| {
                 it.spec.task.containers == spec.task.containers
@@ -165,52 +137,46 @@ impl Gate {
             {
                 self.through.insert(spec.name.clone());
             }
+            let service = sight.state.service_named(&spec.name);
+            let release = service
+                .filter(|it| it.spec.task.containers == spec.task.containers)
+                .and_then(Service::release);
+            if self.through.contains(&spec.name)
+                || release.is_some_and(|it| it.phase == ReleasePhase::Promoted)
+            {
+                self.on_trial.remove(&spec.name);
+            } else if release.is_some() {
+                self.on_trial.insert(spec.name.clone());
+            }
         }
         if latest.failure.is_some() && self.held.is_none() {
-            let waiting = sight.state.services().filter(|it| it.waiting);
+            let waiting = sight
+                .state
+                .services()
+                .filter(|it| it.waiting || it.gate.is_some());
             self.held = Some(waiting.map(|it| it.spec.name.clone()).collect());
         }
     }
 
     fn check(&self, sight: &Sight<'_>, asked: &ServiceSpec, task: &Task) -> Option<Breach> {
         let (name, image) = version(task);
-        let service = sight.state.service(&task.service)?;
-        let waits = service.waiting;
-        let is_abandoned = !waits && service.is_outdated(task) && self.pending.contains(&task.id);
         let breach = |why: &str| {
             let text = format!("{name} starts {image}, although {why}");
-            Breach::new("nothing starts for a failed deployment", text)
-                .known_if(
-                    is_last_resort(sight, service, task),
-                    Known::ReplacementIsNotHeld,
-                )
-                .known_if(is_abandoned, Known::RollbackReleasesTask)
+            Some(Breach::new("nothing starts for a failed deployment", text))
         };
         let mut dependencies = asked.depends_on.iter().map(|it| &it.service);
         if let Some(other) = dependencies.find(|other| !self.through.contains(*other)) {
-            let is_released = !waits && self.failed.contains(other);
-            let breach = breach(&format!("{other} has not got its new version"))
-                .known_if(asked.is_triggered(), Known::ScheduledJobIsNotHeld)
-                .known_if(is_released, Known::FailedDependencyReleases);
-            return Some(breach);
+            return breach(&format!("{other} has not got its new version"));
         }
-        let breach = breach("it still waited when the deployment failed")
-            .known_if(!waits, Known::WaitEndsAfterFailure);
-        self.held.as_ref()?.contains(&name).then_some(breach)
+        let has_guard = !asked.pre_start.is_empty() || asked.release.percent().is_some();
+        if let Some(other) = self
+            .on_trial
+            .iter()
+            .find(|other| sight.stack.shields(other, &name) && !has_guard)
+        {
+            return breach(&format!("the release of {other} was not promoted"));
+        }
+        let was_held = self.held.as_ref()?.contains(&name);
+        breach("it still waited when the deployment failed").filter(|_| was_held)
     }
-}
-
-/// Whether a task of a service that waits follows another one in its slot, and no earlier version had proved itself then.
-fn is_last_resort(sight: &Sight<'_>, service: &Service, task: &Task) -> bool {
-    let is_proven = |other: &Task| {
-        let mut deployed = service.previous_spec.iter();
-        let is_steady = other.is_healthy()
-            && other.status.at.after(service.spec.update.monitor()) < task.created_at;
-        other.is_member()
-            && service.is_outdated(other)
-            && (is_steady || deployed.any(|it| it.task == other.spec))
-    };
-    service.waiting
-        && sight.state.tasks_in(&service.id, task.slot).count() > 1
-        && !sight.state.tasks_of(&service.id).any(is_proven)
 }

@@ -53,7 +53,7 @@ impl Watch for DueTimes {
             if both
                 .into_iter()
                 .flatten()
-                .any(|it| it.runs.active().is_some() || it.spec.is_suspended())
+                .any(|it| it.runs.active().is_some() || it.spec.is_suspended() || it.waiting)
             {
                 *excused = sight.now;
             }

@@ -1,0 +1,74 @@
+//! The order of an update or a rollback whose settings state none.
+//!
+//! Docker's default is stop-first, which takes a service with one task down if its new version crashes. The order is not
+//! written into the specification: the next file would undo it, and a volume that is added must end it.
+
+use super::mount::MountKind;
+use super::service::{Service, ServiceSpec};
+use super::settings::UpdateOrder;
+
+impl ServiceSpec {
+    /// Whether it has a route or HTTPS, and two of its tasks can damage no data. Clients of Docker's API expect Docker's
+    /// order.
+    pub(crate) fn suits_start_first(&self) -> bool {
+        let mut mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
+        self.ports.iter().any(|port| port.options.can_share())
+            && mounts.all(|mount| mount.read_only || mount.kind == MountKind::Tmpfs)
+            && self.docker_form.is_empty()
+    }
+}
+
+impl Service {
+    /// The order of the latest update or rollback.
+    #[must_use]
+    pub fn update_order(&self) -> UpdateOrder {
+        let config = self.update_config();
+        // A rollback of the stack is an update without a release.
+        let goes_back = self.has_rolled_back() || self.release().is_none();
+        let is_implied = self.starts_first() || (goes_back && self.has_releases());
+        match config.order {
+            Some(order) => order,
+            None if is_implied => UpdateOrder::StartFirst,
+            None if self.has_rolled_back() => self.rollback_order(),
+            None => UpdateOrder::StopFirst,
+        }
+    }
+
+    /// The specification with the orders that apply to its next update and rollback, to show them.
+    #[must_use]
+    pub fn spec_with_orders(&self) -> ServiceSpec {
+        let mut spec = self.spec.clone();
+        if self.starts_first() {
+            spec.update.order = Some(UpdateOrder::StartFirst);
+        }
+        spec.rollback.order.get_or_insert(self.rollback_order());
+        spec
+    }
+
+    fn starts_first(&self) -> bool {
+        self.prefers_start_first
+            && self.spec.update.order.is_none()
+            && self.spec.suits_start_first()
+    }
+
+    /// Whether this version or the previous one runs side by side with others, and this one still can.
+    fn has_releases(&self) -> bool {
+        let mut specs = self
+            .previous_spec
+            .as_deref()
+            .into_iter()
+            .chain([&self.spec]);
+        specs.any(|spec| spec.release.percent().is_some()) && self.spec.exclusive_data().is_none()
+    }
+
+    fn rollback_order(&self) -> UpdateOrder {
+        let spec = &self.spec;
+        let is_stated = spec.update.order == Some(UpdateOrder::StartFirst)
+            && spec.exclusive_data().is_none()
+            && spec.docker_form.is_empty();
+        match is_stated || self.starts_first() || self.has_releases() {
+            true => UpdateOrder::StartFirst,
+            false => UpdateOrder::StopFirst,
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Tells users what a verdict waits for and until when, and which services a failure has taken down.
+
+use std::time::Duration;
+
+use super::Case;
+use crate::deployment::has_tasks_of;
+use crate::model::settings::Value;
+use crate::model::{
+    DeploymentState, NAMESPACE_LABEL, Promotion, ReleasePhase, Service, Task, TaskState, Timestamp,
+    UpdateState,
+};
+use crate::one_off::steps;
+use crate::orchestrator::{ports::is_deaf, slot::is_steady, updater};
+use crate::scheduler::{self, dependencies};
+use crate::state::State;
+
+impl Case<'_> {
+    /// [`Progress::outlook`](super::Progress::outlook) of a service whose tasks do not all run yet.
+    pub(super) fn outlook(&self) -> String {
+        let (state, service) = (self.state, self.tally.service);
+        if let Some(hold) = state
+            .tasks_of(&service.id)
+            .find_map(|task| state.hold_of(task))
+        {
+            let (kind, subject) = (hold.kind, hold.subject());
+            return format!("waits for the {kind} of {subject}; time limits begin after it");
+        }
+        if let Some((task, due)) = steps::due(state, service) {
+            return self.until(&format!("step {} runs", task.service_name), Some(due));
+        }
+        if let Some(reason) = dependencies::holds_back(state, &service.id) {
+            return reason;
+        }
+        if let Some(release) = service
+            .undecided_release()
+            .filter(|it| it.phase != ReleasePhase::Starting)
+        {
+            let config = &service.spec.release;
+            let is_manual = config.promote() == Promotion::Manual && !release.is_blue_green();
+            return match release.phase {
+                ReleasePhase::Baking if !is_manual => {
+                    format!(
+                        "the bake time ends in {}",
+                        self.left(release.since.after(config.bake()))
+                    )
+                }
+                ReleasePhase::Checking => "compares with the old version once more".to_owned(),
+                _ => self.until("waits for its promotion", None),
+            };
+        }
+        let limit = service.spec.update.progress_deadline();
+        let runs = |task: &&Task| task.status.state == TaskState::Running;
+        if self.tally.job.is_some() && self.tally.newest.iter().any(runs) {
+            return self.until("the job runs", None);
+        }
+        let deadline = match service.is_updating() {
+            true => updater::progress_deadline(state, service),
+            false => (!limit.is_zero()).then(|| {
+                self.now.after(
+                    limit
+                        .max(self.goal.patience)
+                        .saturating_sub(self.quiet_for()),
+                )
+            }),
+        };
+        let mut tasks: Vec<&Task> = state
+            .tasks_of(&service.id)
+            .filter(|it| it.is_live())
+            .collect();
+        tasks.sort_by_key(|task| task.is_member());
+        let doing = tasks
+            .into_iter()
+            .find_map(|task| Some(format!("task {} {}", task.name(), doing(task)?)));
+        self.until(
+            doing.as_deref().unwrap_or("watches its new tasks"),
+            deadline,
+        )
+    }
+
+    pub(super) fn until(&self, what: &str, deadline: Option<Timestamp>) -> String {
+        match deadline {
+            Some(at) => format!("{what}; gives up in {} at the latest", self.left(at)),
+            None => format!("{what}, without a time limit"),
+        }
+    }
+
+    fn left(&self, at: Timestamp) -> Value {
+        Value::Duration(Duration::from_secs(at.since(self.now).as_secs() + 1))
+    }
+}
+
+/// Why a live task does not serve.
+fn doing(task: &Task) -> Option<&'static str> {
+    Some(match task.status.state {
+        _ if task.draining.is_some() && task.desired <= TaskState::Running => {
+            "finishes its connections"
+        }
+        _ if !task.is_member() => "stops",
+        TaskState::New | TaskState::Pending
+            if task.status.error.is_none() && task.restart.failures > 0 =>
+        {
+            "waits for its next attempt"
+        }
+        TaskState::New | TaskState::Pending => "waits for a node",
+        TaskState::Assigned | TaskState::Accepted | TaskState::Preparing => "gets its image",
+        TaskState::Ready => "waits for its turn",
+        TaskState::Starting => "starts, and is not healthy yet",
+        _ if !task.is_healthy() => "fails its checks",
+        _ if is_deaf(task) => "has not opened its port",
+        _ => return None,
+    })
+}
+
+/// The beginning of a failure's reason, if a change has left one of these services without a task that serves.
+pub(crate) fn outage<'a>(
+    state: &State,
+    failed: impl Iterator<Item = &'a Service>,
+    now: Timestamp,
+) -> Option<String> {
+    let down: Vec<&Service> = failed
+        .filter(|service| is_down(state, service, now))
+        .collect();
+    let cure = cure(state, down.first()?);
+    let names: Vec<&str> = down
+        .iter()
+        .map(|service| service.spec.name.as_str())
+        .collect();
+    Some(match names.as_slice() {
+        [name] => format!("service {name} is down: to get it back, {cure}. Cause: "),
+        names => format!(
+            "services {} are down: to get them back, {cure}. Cause: ",
+            names.join(", ")
+        ),
+    })
+}
+
+fn is_down(state: &State, service: &Service, now: Timestamp) -> bool {
+    // A task that keeps crashing runs for a moment after each restart.
+    let serves = |task: &Task| {
+        task.is_member()
+            && task.is_healthy()
+            && !is_deaf(task)
+            && (task.restart.failures == 0 || is_steady(service, task, now))
+    };
+    // Without an update, no change has taken it down. A rollback that runs is the cure.
+    let reached = service.update_status.as_ref().map(|status| status.state);
+    reached.is_some_and(|it| it != UpdateState::RollbackStarted)
+        && !super::is_one_time(state, service)
+        && scheduler::wanted(state, service) > 0
+        && !state
+            .tasks_of(&service.id)
+            .any(|task| serves(task) || state.hold_of(task).is_some())
+}
+
+fn cure(state: &State, service: &Service) -> String {
+    let (name, stack) = (&service.spec.name, service.spec.labels.get(NAMESPACE_LABEL));
+    let history = stack.map(|stack| state.history(stack)).unwrap_or_default();
+    let good = history
+        .iter()
+        .rfind(|one| one.state == DeploymentState::Succeeded);
+    match good.and_then(|good| Some((&good.stack, good.spec_of(name)?))) {
+        Some((stack, spec)) if !has_tasks_of(service, spec) => {
+            format!("run `swarmlet stack rollback {stack}`")
+        }
+        None if service.previous_spec.is_some()
+            && history.is_empty()
+            && !service.has_rolled_back() =>
+        {
+            format!("run `swarmlet service rollback {name}`")
+        }
+        _ => "remove the cause, and repeat the command".to_owned(),
+    }
+}

@@ -1,0 +1,65 @@
+//! Promises about the routing table.
+
+use swarmlet_core::endpoints::{EndpointState, Listener};
+
+use super::{Breach, Sight, Watch};
+
+/// A new route takes the requests of a working one only with a task that is ready.
+#[derive(Default)]
+pub(super) struct RoutesWait {
+    before: Vec<Listener>,
+}
+
+impl Watch for RoutesWait {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let now = &sight.simulation.table.listeners;
+        if *now == self.before {
+            return;
+        }
+        let is_known = |new: &Listener| {
+            self.before
+                .iter()
+                .any(|old| (&old.service, &old.options) == (&new.service, &new.options))
+        };
+        // If the file closes a route, it does not matter who refuses its requests.
+        let is_asked = |new: &Listener| {
+            let mut ports = sight
+                .stack
+                .spec(&new.service_name)
+                .into_iter()
+                .flat_map(|it| &it.ports);
+            ports.any(|port| port.options.prefix() == new.options.prefix())
+        };
+        for path in ["/", "/api"] {
+            if let Some((old, new)) = route(&self.before, path).zip(route(now, path))
+                && works(old)
+                && !works(new)
+                && !is_known(new)
+                && is_asked(new)
+                // A user who rolls back a single service may close its route.
+                && !sight.stack.has_rolled_back
+            {
+                let text = format!(
+                    "{path} moves from {} to {}",
+                    old.service_name, new.service_name
+                );
+                breaches.push(Breach::new("a route moves only to a ready task", text));
+            }
+        }
+        self.before.clone_from(now);
+    }
+}
+
+fn route<'a>(listeners: &'a [Listener], path: &str) -> Option<&'a Listener> {
+    let matching = listeners
+        .iter()
+        .filter(|it| it.listen.port == 80 && path.starts_with(it.options.prefix()));
+    matching.max_by_key(|it| it.options.prefix().len())
+}
+
+fn works(listener: &Listener) -> bool {
+    listener
+        .endpoints
+        .iter()
+        .any(|it| it.state == EndpointState::Ready)
+}
