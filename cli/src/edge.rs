@@ -17,7 +17,7 @@ use clap::{ArgAction, CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, ClusterCommand, ClusterRestoreArgs, Command, with_examples};
 use crate::client::{ClientError, warn_of_stale};
-use crate::commands::stack::name::Prefer;
+use crate::commands::project::name::Prefer;
 use crate::progress::Failed;
 use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;

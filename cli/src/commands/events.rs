@@ -9,7 +9,7 @@ use swarmlet_core::model::{Timestamp, printable_lines};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
 
-use super::stack::name::{self, Prefer};
+use super::project::name::{self, Prefer};
 use crate::args::{EventsArgs, Format};
 use crate::event_stream::EventStream;
 use crate::output::{event_json, event_line};

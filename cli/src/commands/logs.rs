@@ -9,7 +9,7 @@ use swarmlet_compose::NAMESPACE_LABEL;
 use swarmlet_core::model::TaskId;
 use swarmlet_proto::v1;
 
-use super::stack::name::{self, Prefer};
+use super::project::name::{self, Prefer};
 use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskCommand, TaskLogsArgs};
 use crate::client::Client;
 use crate::log_stream::{SILENCE, copy, open};

@@ -29,6 +29,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod notify;
 mod plan;
+pub(crate) mod project;
 mod promote;
 mod rebalance;
 mod registry_auth;

@@ -7,7 +7,7 @@ use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{Failures, plan, stack};
+use super::{Failures, plan, project};
 use crate::args::RebalanceArgs;
 use crate::client::{Client, call};
 use crate::output::print;
@@ -22,7 +22,11 @@ pub(super) async fn rebalance(args: &RebalanceArgs, client: &Client) -> Result<E
     if names.is_empty() {
         let all = match args.project.is_given() {
             true => {
-                stack::existing(client, &stack::name::given_or_local(args.project.clone())?).await?
+                project::existing(
+                    client,
+                    &project::name::given_or_local(args.project.clone())?,
+                )
+                .await?
             }
             false => client.services().await?,
         };

@@ -9,7 +9,7 @@ use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
 use super::node::warn_of_ports;
-use super::stack::name::{self, Prefer};
+use super::project::name::{self, Prefer};
 use super::tasks::{Listing, filter_tasks};
 use super::{
     Failures, check_filters, create, job_runs, label_matches, logs, now, passes, plan, promote,

@@ -1,19 +1,19 @@
 //! The `stack` commands. A stack is the services, networks, secrets and configs with the same namespace label.
 
-mod files;
 mod history;
-pub(crate) mod name;
 mod remove;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
-use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack, is_of};
+use anyhow::Result;
+use swarmlet_compose::{Deployed, NAMESPACE_LABEL, Stack};
 use swarmlet_core::model::RuntimeKind;
-use swarmlet_core::model::Service;
 
+use super::project::existing;
+use super::project::files::Input;
+use super::project::name::{self, Prefer};
 use super::{deploy, exec, logs, service};
 use crate::args::{
     ExecArgs, Filter, ProjectFlags, RunArgs, ServiceLsArgs, ServicePsArgs, StackCommand,
@@ -22,8 +22,6 @@ use crate::args::{
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
 use crate::remote::Target;
-use files::Input;
-use name::Prefer;
 
 /// Runs a `stack` command.
 ///
@@ -176,24 +174,4 @@ async fn ps(args: StackPsArgs, client: &Client) -> Result<()> {
         services: services.iter().map(|one| one.id.to_string()).collect(),
     };
     service::ps(&args, client).await
-}
-
-/// The services of a stack that must exist.
-pub(super) async fn existing(client: &Client, name: &str) -> Result<Vec<Service>> {
-    let services = services_of(client, name).await?;
-    if services.is_empty() {
-        bail!(missing(name));
-    }
-    Ok(services)
-}
-
-fn missing(name: &str) -> String {
-    format!("stack {name} not found: `swarmlet stack ls` lists the stacks")
-}
-
-/// The services of a stack.
-async fn services_of(client: &Client, name: &str) -> Result<Vec<Service>> {
-    let mut services = client.services().await?;
-    services.retain(|one| is_of(&one.spec.labels, name));
-    Ok(services)
 }

@@ -10,7 +10,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::stack::name::{self, Prefer};
+use super::project::name::{self, Prefer};
 use super::{certificate, image_definitions, job_runs, plan, registry_auth, warn};
 use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};

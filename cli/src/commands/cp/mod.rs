@@ -24,7 +24,7 @@ use anyhow::{Context, Result, bail, ensure};
 use swarmlet_proto::v1::CopyUpload;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::stack::name::{self, Prefer};
+use super::project::name::{self, Prefer};
 use crate::args::CpArgs;
 use crate::remote::Target;
 use crate::waiting::Wait;

@@ -7,10 +7,10 @@ use anyhow::{Result, bail};
 use swarmlet_proto::clock::now;
 use swarmlet_proto::v1;
 
-use super::{existing, name};
 use crate::args::{StackHistoryArgs, StackRollbackArgs};
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::deploy::{self, outcome, provenance};
+use crate::commands::project::{existing, name};
 use crate::commands::{plan, warn};
 use crate::output::{DeploymentRow, Style, list, print};
 

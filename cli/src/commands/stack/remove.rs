@@ -11,11 +11,11 @@ use swarmlet_core::model::{
 };
 use swarmlet_proto::v1;
 
-use super::{missing, services_of};
 use crate::args::StackRmArgs;
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::Failures;
 use crate::commands::deploy::outcome::report;
+use crate::commands::project::{missing, services_of};
 use crate::terminal;
 use crate::waiting::Wait;
 

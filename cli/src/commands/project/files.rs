@@ -60,14 +60,14 @@ fn is_pipe(path: &Path) -> bool {
 }
 
 /// The files that the user has named.
-pub(super) struct Input {
+pub(crate) struct Input {
     source: Source,
     /// The contents of standard input and of pipes, which can be read only once.
     piped: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
 }
 
 impl Input {
-    pub(super) fn new(flags: &ComposeFlags) -> Result<Self> {
+    pub(crate) fn new(flags: &ComposeFlags) -> Result<Self> {
         let is_file = |name: &&String| {
             name.contains('/') || name.ends_with(".yaml") || name.ends_with(".yml")
         };
@@ -93,7 +93,7 @@ impl Input {
     }
 
     /// The files of the current directory.
-    pub(super) fn local(env_files: &[PathBuf]) -> Result<Self> {
+    pub(crate) fn local(env_files: &[PathBuf]) -> Result<Self> {
         let source = Source {
             // A directory that was removed has no files.
             directory: std::env::current_dir().unwrap_or_default(),
@@ -117,23 +117,23 @@ impl Input {
     }
 
     /// The name that `stack deploy` would use. Mistakes in the rest of the files do not matter.
-    pub(super) fn name(&self) -> Option<String> {
+    pub(crate) fn name(&self) -> Option<String> {
         swarmlet_compose::name(&self.source, &|path| self.read(path))
     }
 
-    pub(super) fn profile_of(&self, service: &str) -> Option<String> {
+    pub(crate) fn profile_of(&self, service: &str) -> Option<String> {
         swarmlet_compose::profile_of(service, &self.source, &|path| self.read(path))
     }
 
     /// Reports the mistakes that need no cluster to be found.
-    pub(super) fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         Ok(swarmlet_compose::check(&self.source, &|path| {
             self.read(path)
         })?)
     }
 
     /// Translates the files and prints their warnings.
-    pub(super) fn stack(&self, deployed: &Deployed) -> Result<Stack> {
+    pub(crate) fn stack(&self, deployed: &Deployed) -> Result<Stack> {
         let mut stack =
             swarmlet_compose::stack_in(deployed, &self.source, &|path| self.read(path))?;
         for warning in &stack.warnings {

@@ -36,7 +36,7 @@ pub(crate) fn given_or_local(flags: ProjectFlags) -> Result<String> {
 ///
 /// # Errors
 /// The stack or a service does not exist, or the cluster cannot be reached.
-pub(super) async fn with_services(
+pub(crate) async fn with_services(
     flags: ProjectFlags,
     mut words: Vec<String>,
     client: &Client,
