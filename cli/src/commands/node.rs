@@ -216,13 +216,13 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks before a drain stops tasks that no other node can replace.
+/// Asks before the drain of a node whose tasks may have their only data there.
 async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
     let mut tasks = client.tasks("", node.id.as_str()).await?;
     tasks.retain(|task| task.is_member() && task.is_live() && !task.volumes().is_empty());
     let names: Vec<String> = tasks.iter().map(Task::name).collect();
     let what = format!(
-        "The drain stops these tasks, and moves none of their volumes: {}.",
+        "A drain moves no volume, so these tasks may find no other node: {}.",
         names.join(", ")
     );
     ensure!(

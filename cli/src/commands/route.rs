@@ -17,7 +17,7 @@ pub(crate) async fn run(command: RouteCommand, client: &Client) -> Result<()> {
     let services = client.services().await?;
     let kept = services.iter().filter(|service| !service.removing);
     let specs: Vec<&ServiceSpec> = kept.map(|service| &service.spec).collect();
-    print(&list(&route_rows(&specs), Style::of(&flags))?)?;
+    print(&list(&route_rows(&services), Style::of(&flags))?)?;
     if let Some(warning) = redirects::present(&specs) {
         eprintln!("warning: {warning}");
     }

@@ -39,8 +39,16 @@ pub(crate) async fn run(args: RunArgs, client: &Client) -> Result<ExitCode> {
         tty: args.tty,
     };
     wiring.check()?;
+    let command = command(&args)?;
+    let service = client.service(&args.service).await;
+    if service.is_ok_and(|it| it.waiting && it.previous_spec.is_some()) {
+        eprintln!(
+            "note: the command gets the new version of {}, although its tasks still wait for it",
+            args.service
+        );
+    }
     let request = v1::CreateOneOffRequest {
-        command: Some((&command(&args)?).into()),
+        command: Some((&command).into()),
         service: args.service,
         input: args.interactive,
         terminal: args.tty,

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::Serialize;
-use swarmlet_core::model::{Cidr, PortSpec, ServiceSpec};
+use swarmlet_core::endpoints;
+use swarmlet_core::model::{Cidr, PortSpec, Service};
 
 use super::Row;
 
@@ -27,19 +28,36 @@ pub(crate) struct RouteRow {
     target_port: u16,
     strip_path: bool,
     trust_proxy: Vec<Cidr>,
+    /// The route gets no requests yet, because its service is not ready for them.
+    waiting: bool,
     #[serde(skip)]
     id: String,
 }
 
 /// Sorted so that the first row of a port that matches a request is its route.
-pub(crate) fn route_rows(specs: &[&ServiceSpec]) -> Vec<RouteRow> {
-    let mut rows = Vec::new();
-    for spec in specs {
-        for port in spec.ports.iter().filter(|port| port.options.can_share()) {
-            let names = port.options.names();
-            let hosts = names.iter().map(String::as_str);
-            let hosts = hosts.chain(names.is_empty().then_some(ALL_HOSTS));
-            rows.extend(hosts.map(|host| row(&spec.name, port, host)));
+pub(crate) fn route_rows(services: &[Service]) -> Vec<RouteRow> {
+    let served = endpoints::served(services.iter());
+    let mut rows = Vec::from_iter(
+        served
+            .iter()
+            .flat_map(|(service, port)| rows_of(service, port)),
+    );
+    for service in services
+        .iter()
+        .filter(|it| it.former_ports.is_some() && !it.removing)
+    {
+        for row in service
+            .spec
+            .ports
+            .iter()
+            .flat_map(|port| rows_of(service, port))
+        {
+            if !rows.contains(&row) {
+                rows.push(RouteRow {
+                    waiting: true,
+                    ..row
+                });
+            }
         }
     }
     rows.sort_by_cached_key(|row| {
@@ -48,6 +66,16 @@ pub(crate) fn route_rows(specs: &[&ServiceSpec]) -> Vec<RouteRow> {
         (row.published_port, breadth, row.host.clone(), path)
     });
     rows
+}
+
+fn rows_of(service: &Service, port: &PortSpec) -> Vec<RouteRow> {
+    let names = port.options.names();
+    let hosts = names.iter().map(String::as_str);
+    let hosts = hosts.chain(names.is_empty().then_some(ALL_HOSTS));
+    let hosts = hosts.filter(|_| port.options.can_share());
+    hosts
+        .map(|host| row(&service.spec.name, port, host))
+        .collect()
 }
 
 fn row(service: &str, port: &PortSpec, host: &str) -> RouteRow {
@@ -69,6 +97,7 @@ fn row(service: &str, port: &PortSpec, host: &str) -> RouteRow {
         target_port: port.target,
         strip_path: route.strip_path,
         trust_proxy: route.trust_proxy.clone(),
+        waiting: false,
         id: format!("{protocol}://{host}:{}{path}", port.published),
     }
 }
@@ -84,6 +113,7 @@ impl Row for RouteRow {
             None => self.published_port.to_string(),
         };
         let mut options = Vec::from_iter(self.strip_path.then(|| "strip-path".to_owned()));
+        options.extend(self.waiting.then(|| "waiting".to_owned()));
         let trusted = self.trust_proxy.iter();
         options.extend(trusted.map(|network| format!("trust-proxy={network}")));
         vec![
@@ -109,7 +139,7 @@ mod tests {
 
     #[test]
     fn routes_are_in_the_order_of_precedence() {
-        let mut spec = service(1, "web", 1).spec;
+        let mut web = service(1, "web", 1);
         let ports = [
             "443:1,tls=a.example,raw",
             "80:2,path=/",
@@ -117,8 +147,8 @@ mod tests {
             "80:4,host=z.example,path=/api,strip-path,trust-proxy=10.0.0.0/8",
             "81:5",
         ];
-        spec.ports = ports.map(|text| crate::values::port(text).unwrap()).into();
-        let rows = route_rows(&[&spec]);
+        web.spec.ports = ports.map(|text| crate::values::port(text).unwrap()).into();
+        let rows = route_rows(&[web]);
         let lines: Vec<String> = rows.iter().map(|row| row.cells().join("|")).collect();
         let expected = [
             "80|http|z.example|/api|web|4|strip-path,trust-proxy=10.0.0.0/8",
@@ -128,5 +158,14 @@ mod tests {
             "443|tls|a.example||web|1|",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn a_route_that_moves_is_listed_with_both_targets() {
+        let mut web = service(1, "web", 1);
+        let ports = |text| vec![crate::values::port(text).unwrap()];
+        (web.former_ports, web.spec.ports) = (Some(ports("80:1,path=/")), ports("80:2,path=/"));
+        let lines = Vec::from_iter(route_rows(&[web]).iter().map(|row| row.cells().join("|")));
+        assert_eq!(lines, ["80|http|*|/|web|1|", "80|http|*|/|web|2|waiting"]);
     }
 }

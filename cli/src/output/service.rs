@@ -143,7 +143,8 @@ fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> Ser
             .map(|run| run.outcome.to_string()),
         next_run: next_run(service, now),
         runs: job_run::last_and_next(service, now),
-        is_at_rest: matches!(condition.word, Word::Scheduled | Word::Idle),
+        is_at_rest: matches!(condition.word, Word::Scheduled | Word::Idle)
+            && service.gate.is_none(),
     }
 }
 

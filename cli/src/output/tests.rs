@@ -307,7 +307,7 @@ fn objects_are_shown_to_people() {
     for part in [
         "Placement:\n Preferences:       spread=node.labels.zone\n",
         "\nUpdateConfig:\n Parallelism:       1\n Delay:             1m30s\n On failure:        rollback\n Monitoring Period: 5s\n Max failure ratio: 0.25\n Update order:      start-first\n Progress deadline: 10m0s\n",
-        "\nRollbackConfig:\n Parallelism:       1\n On failure:        pause\n Monitoring Period: 5s\n Max failure ratio: 0\n Rollback order:    stop-first\n Min healthy percent: 50\n Max percent:       200\nContainerSpec:\n",
+        "\nRollbackConfig:\n Parallelism:       1\n On failure:        pause\n Monitoring Period: 5s\n Max failure ratio: 0\n Rollback order:    start-first\n Min healthy percent: 50\n Max percent:       200\nContainerSpec:\n",
         " Max Replicas Per Node: 2\n Strategy:          binpack\n",
         " Limits:            100 pids\n Reservations:      2 gpu\n",
         "Name:               ng\n",

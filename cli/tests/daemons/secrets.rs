@@ -211,9 +211,8 @@ configs: {CONFIG: {content: x}}
     assert!(said.contains("Config   shop_first  removed"), "{said}");
     assert!(names().contains("shop_first (replaced)"), "{}", names());
     // The first deployment leaves the history, and with it the last way back to the file.
-    deploy("second", "601");
-    for _ in 0..8 {
-        deploy("second", "601");
+    for seconds in 601..610 {
+        deploy("second", &seconds.to_string());
     }
     wait_until("the first config is removed", || {
         let names = names();

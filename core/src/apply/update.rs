@@ -326,7 +326,10 @@ pub(super) fn roll_back(
     }
     // The latest change has not reached this service, so its version is the one to return to.
     if service.gate.is_some() && !service.waiting && is_deployed(state, service) {
-        begin(state, change, id, UpdateState::RollbackStarted, message);
+        let message = format!(
+            "{message}: the service keeps its version, because the deployment had not reached it"
+        );
+        begin(state, change, id, UpdateState::RollbackStarted, &message);
         return Ok(gate::lift(state, change, id));
     }
     let mut spec = rollback_spec(state, service)?.clone();

@@ -103,7 +103,7 @@ pub(super) fn services(state: &State) -> Result<(), Violation> {
             })?;
         }
     }
-    let served = crate::handover::served(state);
+    let served = endpoints::served(state.services());
     for (position, (service, port)) in served.iter().enumerate() {
         let is_alone = served[..position]
             .iter()

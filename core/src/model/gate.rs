@@ -61,7 +61,7 @@ impl fmt::Display for Gate {
         if self.is_closed {
             return write!(
                 f,
-                "deployment {number} failed before its turn: deploy the stack again"
+                "deployment {number} failed before its turn: remove the cause, and deploy the stack again"
             );
         }
         let after: Vec<String> = self.after.iter().map(ToString::to_string).collect();

@@ -47,6 +47,13 @@ impl Service {
         let ports = self.former_ports.as_ref().unwrap_or(&self.spec.ports);
         ports.iter().filter(|port| port.mode == PortMode::Ingress)
     }
+
+    /// The ingress ports for which it has not been ready yet.
+    pub(crate) fn added_ports(&self) -> impl Iterator<Item = &PortSpec> {
+        let (former, ports) = (self.former_ports.as_deref(), self.spec.ports.iter());
+        let ingress = ports.filter(|port| port.mode == PortMode::Ingress);
+        ingress.filter(move |port| former.is_some_and(|former| !port.is_among(former)))
+    }
 }
 
 impl PortSpec {

@@ -194,3 +194,14 @@ impl PortSpec {
                 )
     }
 }
+
+impl Service {
+    /// Whether it has the tasks of a specification. `service update --force` does not count as a change.
+    pub(crate) fn has_tasks_of(&self, spec: &ServiceSpec) -> bool {
+        let mut task = spec.task.clone();
+        if task.force_update != self.spec.task.force_update {
+            task.force_update = self.spec.task.force_update;
+        }
+        self.spec.makes(&task, &spec.ports)
+    }
+}

@@ -29,7 +29,7 @@ pub(crate) async fn follow(
     client: &Client,
 ) -> Result<ExitCode> {
     let deployment = progress::look(client, id).await?;
-    report_changes(&deployment, services)?;
+    report_changes(&deployment, services, client).await?;
     wait(&deployment, flags, client).await
 }
 
@@ -77,7 +77,7 @@ pub(crate) async fn wait(
     bail!(failed)
 }
 
-fn report_changes(deployment: &Deployment, services: &[&str]) -> Result<()> {
+async fn report_changes(deployment: &Deployment, services: &[&str], client: &Client) -> Result<()> {
     if let Some(target) = deployment.restores {
         print(&format!(
             "Stack    {}  returns to deployment {target}\n",
@@ -87,7 +87,15 @@ fn report_changes(deployment: &Deployment, services: &[&str]) -> Result<()> {
     let is_named = |kind: &str, name: &str| kind == "service" && services.contains(&name);
     let applied = || deployment.applied.iter();
     for one in applied().filter(|one| !is_named(&one.kind, &one.name)) {
-        report(&one.kind, &one.name, &one.action)?;
+        let stays = (one.kind.as_str(), one.action) == ("service", AppliedAction::Removed)
+            && client
+                .service(&one.name)
+                .await
+                .is_ok_and(|it| it.gate.is_some() && !it.removing);
+        match stays {
+            true => report(&one.kind, &one.name, &"removed once its ports have moved")?,
+            false => report(&one.kind, &one.name, &one.action)?,
+        }
     }
     for name in services {
         match applied().rfind(|one| one.kind == "service" && one.name == *name) {
@@ -114,7 +122,7 @@ async fn roll_back(
     client: &Client,
 ) -> Result<Option<String>> {
     eprintln!("The deployment has failed: {}", cause.reason);
-    report_changes(rollback, &[])?;
+    report_changes(rollback, &[], client).await?;
     let ended = progress::follow_deployment(client, rollback, flags).await?;
     let (stack, target) = (&rollback.stack, rollback.restores.unwrap_or_default());
     Ok(ended.map(|ended| match ended.deployment.failure {

@@ -22,7 +22,7 @@ use crate::output::{bytes, counted};
 use crate::waiting::Wait;
 
 /// An image whose blobs the cluster has. It has no name yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Stored {
     pub(super) content: ImageContent,
     /// The blobs that the cluster lacked, and their compressed size.

@@ -314,15 +314,14 @@ async fn build_all(
         .flat_map(|one| &one.platforms)
         .collect::<BTreeSet<_>>()
     {
-        let builds = wanted.iter().zip(&mut stored);
-        for (one, stored) in builds.filter(|(one, _)| one.platforms.contains(platform)) {
-            let image = &one.build.image;
+        for (build, positions) in merged(wanted, platform) {
+            let image = &build.image;
             let meter = if args.wait.quiet {
                 Meter::Quiet
             } else {
                 Meter::new(image)
             };
-            let call = job::call(one.build, place, &images)
+            let call = job::call(&build, place, &images)
                 .with_context(|| format!("cannot build {image}"))?;
             let built = match &builder {
                 Builder::Here(docker) => {
@@ -332,7 +331,10 @@ async fn build_all(
                     engine::build_on(node.as_str(), call, platform, &meter, client).await
                 }
             };
-            stored.add(built.map_err(|error| explained(&error, image, platform))?);
+            let built = built.map_err(|error| explained(&error, image, platform))?;
+            for position in positions {
+                stored[position].add(built.clone());
+            }
         }
     }
     let mut references = Vec::new();
@@ -341,6 +343,33 @@ async fn build_all(
         references.push(super::register(&one.build.image, stored, built_by, &built, client).await?);
     }
     Ok(references)
+}
+
+/// The builds for a platform, each with the positions of the images that it makes. Sections that differ only in their names
+/// are built once: two builds may give two images, and a worker would then not wait for the canary of its web service.
+fn merged(wanted: &[Wanted<'_>], platform: &str) -> Vec<(Build, Vec<usize>)> {
+    let nameless = |build: &Build| Build {
+        image: String::new(),
+        tags: Vec::new(),
+        always: false,
+        ..build.clone()
+    };
+    let mut all: Vec<(Build, Vec<usize>)> = Vec::new();
+    let numbered = wanted.iter().enumerate();
+    for (position, one) in numbered.filter(|(_, one)| one.platforms.contains(platform)) {
+        match all
+            .iter_mut()
+            .find(|(build, _)| nameless(build) == nameless(one.build))
+        {
+            Some((build, positions)) => {
+                build.tags.push(one.build.image.clone());
+                build.tags.extend_from_slice(&one.build.tags);
+                positions.push(position);
+            }
+            None => all.push((one.build.clone(), vec![position])),
+        }
+    }
+    all
 }
 
 enum Builder {
@@ -411,6 +440,29 @@ mod tests {
         assert!(error().contains("app/Dockerfile does not exist"));
         std::fs::write(context.join("dockerfile"), "").unwrap();
         check_files(&build).unwrap();
+    }
+
+    #[test]
+    fn equal_sections_are_built_once_with_all_names() {
+        let builds = [("web", "."), ("db", "db"), ("worker", ".")].map(|(image, context)| Build {
+            image: image.to_owned(),
+            context: context.to_owned(),
+            ..Build::default()
+        });
+        let wanted = builds.each_ref().map(|build| Wanted {
+            build,
+            services: Vec::new(),
+            platforms: ["linux/amd64".to_owned()].into(),
+        });
+        let both = Build {
+            tags: vec!["worker".to_owned()],
+            ..builds[0].clone()
+        };
+        assert_eq!(
+            merged(&wanted, "linux/amd64"),
+            [(both, vec![0, 2]), (builds[1].clone(), vec![1])]
+        );
+        assert_eq!(merged(&wanted, "linux/arm64"), []);
     }
 
     /// The builds for a cluster of the nodes `amd64` and `arm64`, each with the services that get its image.

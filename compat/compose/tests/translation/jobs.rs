@@ -29,9 +29,10 @@ fn a_job_is_a_replicated_job_with_triggers() {
 services:
   db: {image: postgres}
 jobs:
+  vacuum: {image: postgres, triggers: {manual: true}}
   dump:
     image: postgres
-    depends_on: [db]
+    depends_on: [db, vacuum]
     x-constraints: [node.role==worker]
     x-schedule-timeout: 30m
     triggers:
@@ -56,7 +57,8 @@ jobs:
     assert_eq!(dump.task.restart.condition, Some(RestartCondition::None));
     assert_eq!(dump.task.placement.constraints.len(), 1);
     assert_eq!(dump.task.networks[0].network, "app_default");
-    assert_eq!(dump.depends_on, []);
+    let needed = dump.depends_on.iter().map(|it| it.service.as_str());
+    assert_eq!(Vec::from_iter(needed), ["app_db"]);
 }
 
 #[test]

@@ -161,7 +161,11 @@ fn is_pinned(container: &ContainerSpec) -> bool {
 pub fn services_with(state: &State, image: &StoredImage) -> Vec<String> {
     let reference = image.reference();
     let services = state.services().filter(|service| {
-        let mut containers = service.spec.task.containers.iter();
+        let tasks = state
+            .tasks_of(&service.id)
+            .filter(|it| it.is_member() && it.is_live());
+        let specs = tasks.map(|task| &task.spec).chain([&service.spec.task]);
+        let mut containers = specs.flat_map(|spec| &spec.containers);
         !service.removing && containers.any(|it| it.image == reference)
     });
     let mut names: Vec<String> = services.map(|it| it.spec.name.clone()).collect();

@@ -215,7 +215,7 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
         (None, None) if counts.is_zero() => (Word::Stopped, None),
         (None, None) if counts.is_complete() => (Word::Completed, None),
         (None, None) if counts.is_short() => (Word::Starting, obstacle(seen)),
-        (None, None) if state == Some(UpdateState::RollbackCompleted) => {
+        (None, None) if state == Some(UpdateState::RollbackCompleted) && gate.is_none() => {
             let reason = service.release().map(|release| release.reason.clone());
             (Word::RolledBack, reason.or(message))
         }

@@ -13,6 +13,7 @@
 //! | a dependency, unless that is unchanged and ready, or both are new | it has converged |
 //! | a service that tries the same new image with steps or a release | these have succeeded |
 //! | a service that gets one of its ports | that has converged |
+//! | a migration service with the same new image, unless both are new | it has completed |
 //!
 //! `order.rs` chooses the gates, in this order, and leaves out a wait that would close a cycle. A service with steps waits
 //! for no other one because of an image, and a service with a release only for steps.
@@ -29,7 +30,6 @@
 //! | another service takes its new port, or its new network is removed | the deployment fails |
 //! | the leader stops | none: gates are in the state |
 
-use super::has_tasks_of;
 use crate::apply::apply;
 use crate::command::{Command, Proposal};
 use crate::model::{
@@ -176,7 +176,7 @@ fn is_met(
     else {
         return false;
     };
-    let is_under_way = other.gate.is_none() && has_tasks_of(other, spec) && !other.is_held();
+    let is_under_way = other.gate.is_none() && other.has_tasks_of(spec) && !other.is_held();
     match (&report.verdict, needed.milestone) {
         (Verdict::Converged, _) => true,
         (Verdict::Failed(_), _) | (_, Milestone::Success) => false,

@@ -152,7 +152,7 @@ fn record_running(
         let mut specs = history
             .iter()
             .filter_map(|one| one.spec_of(&service.spec.name));
-        specs.any(|spec| has_tasks_of(service, spec))
+        specs.any(|spec| service.has_tasks_of(spec))
     };
     let services: Vec<&Service> = state.services_of(&new.stack).collect();
     if new.restores.is_some() || services.iter().all(is_known) {
@@ -186,15 +186,6 @@ fn record_running(
             Command::EndDeployment(Box::new(end)),
         ]
     })
-}
-
-/// Whether a service has the tasks of a specification. `service update --force` does not count as a change.
-pub(crate) fn has_tasks_of(service: &Service, spec: &ServiceSpec) -> bool {
-    let mut task = spec.task.clone();
-    if task.force_update != service.spec.task.force_update {
-        task.force_update = service.spec.task.force_update;
-    }
-    service.spec.makes(&task, &spec.ports)
 }
 
 /// Prepares the specification that a deployment gives an existing service. A file does not count how often tasks were
@@ -255,7 +246,7 @@ fn judge(state: &State, deployment: &Deployment, now: Timestamp) -> (Vec<Report>
         if gate::of(service, deployment).is_some() {
             return Report::behind_gate(state, service);
         }
-        let aim = if has_tasks_of(service, spec) {
+        let aim = if service.has_tasks_of(spec) {
             Aim::Rollback
         } else if service.has_rolled_back() {
             Aim::Update

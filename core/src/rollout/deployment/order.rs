@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::has_tasks_of;
 use crate::model::{
-    Dependency, Deployment, DeploymentState, Milestone, Prerequisite, Service, ServiceSpec,
-    StackChange, Task,
+    Condition, Dependency, Deployment, DeploymentState, Milestone, PortSpec, Prerequisite, Service,
+    ServiceSpec, StackChange, Task,
 };
 use crate::scheduler::dependencies;
 use crate::state::State;
+use crate::verdict::is_one_time;
 
 /// The gates of a deployment. `after` is the state that it would lead to without any.
 pub(super) fn gates(before: &State, after: &State, deployment: &Deployment) -> Vec<StackChange> {
@@ -35,6 +35,12 @@ pub(super) fn gates(before: &State, after: &State, deployment: &Deployment) -> V
     }
     for owner in before.services_of(&deployment.stack) {
         order.follow_heirs(owner, &services, deployment);
+    }
+    if deployment.restores.is_none() {
+        let dependencies = services.iter().flat_map(|it| &it.spec.depends_on);
+        for migration in dependencies.filter(|it| it.condition == Condition::Completed) {
+            order.follow_migration(migration, &services);
+        }
     }
     let gates = order.gates.into_values();
     gates
@@ -93,6 +99,26 @@ impl<'a> Order<'a> {
         }
     }
 
+    /// Does the same for a migration that is a service of its own.
+    fn follow_migration(&mut self, dependency: &Dependency, all: &[&'a Service]) {
+        let migration = all.iter().find(|it| it.spec.name == dependency.service);
+        let Some(&migration) = migration.filter(|it| !self.is_proven(it, dependency)) else {
+            return;
+        };
+        for &service in all {
+            if self.is_pending(service)
+                && !has_steps(service)
+                && !self.start_together(service, migration)
+                && !self
+                    .new_images(service)
+                    .is_disjoint(&images(&migration.spec))
+                && (service.spec.is_triggered() || !is_one_time(self.after, service))
+            {
+                self.add(service, migration, Some(Milestone::Success));
+            }
+        }
+    }
+
     /// Keeps a service as it is until the others that get its ports are ready.
     fn follow_heirs(&mut self, owner: &'a Service, all: &[&'a Service], deployment: &Deployment) {
         let next = self.after.service_named(&owner.spec.name);
@@ -114,8 +140,13 @@ impl<'a> Order<'a> {
             };
             !next.is_some_and(|it| writes(it, &data.source)) && all.iter().any(gets)
         });
+        let is_pruned =
+            deployment.restores.is_none() && deployment.spec_of(&owner.spec.name).is_none();
         for heir in all.iter().filter(|it| it.id != owner.id && !data_moves) {
-            if self.inherits(heir, owner) {
+            // The requests for `/api` fall to the service with `/`, and perhaps only its new version knows them.
+            let absorbs =
+                is_pruned && self.is_pending(heir) && self.gets_port(heir, owner, PortSpec::covers);
+            if absorbs || self.inherits(heir, owner) {
                 self.add(owner, heir, Some(Milestone::Takeover));
             }
         }
@@ -123,13 +154,18 @@ impl<'a> Order<'a> {
 
     /// Whether a service gets a port that works for `owner` now.
     fn inherits(&self, heir: &Service, owner: &Service) -> bool {
+        self.gets_port(heir, owner, |new, old| new.conflict(old).is_some())
+    }
+
+    fn gets_port(
+        &self,
+        heir: &Service,
+        owner: &Service,
+        takes: fn(&PortSpec, &PortSpec) -> bool,
+    ) -> bool {
         let mut ports = owner.settled_ports();
-        ports.any(|old| {
-            heir.spec
-                .ports
-                .iter()
-                .any(|new| new.conflict(old).is_some())
-        }) && self.before.tasks_of(&owner.id).any(Task::is_healthy)
+        ports.any(|old| heir.spec.ports.iter().any(|new| takes(new, old)))
+            && self.before.tasks_of(&owner.id).any(Task::is_healthy)
     }
 
     /// Notes that a service needs another one, unless that one needs it.
@@ -169,7 +205,7 @@ impl<'a> Order<'a> {
             .last_success
             .and_then(|it| it.spec_of(&service.spec.name));
         !self.is_pending(service)
-            && proven.is_some_and(|spec| has_tasks_of(service, spec))
+            && proven.is_some_and(|spec| service.has_tasks_of(spec))
             && dependencies::check(self.after, dependency).is_ok()
     }
 

@@ -12,7 +12,7 @@
 
 use std::mem::discriminant;
 
-use super::{continue_service, has_tasks_of};
+use super::continue_service;
 use crate::apply::Rejection;
 use crate::edit::{keep_autoscaling, note_changes_by_hand};
 use crate::model::{
@@ -88,7 +88,7 @@ pub fn target<'a>(
     }
     let is_changed = |spec: &ServiceSpec| {
         let service = state.service_named(&spec.name);
-        service.is_some_and(|service| !has_tasks_of(service, spec) && !has_run(state, latest, spec))
+        service.is_some_and(|service| !service.has_tasks_of(spec) && !has_run(state, latest, spec))
     };
     if latest.services.iter().any(is_changed) {
         return Ok(latest);
@@ -138,7 +138,7 @@ pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<
             None => match target.spec_of(&service.spec.name) {
                 Some(spec) => {
                     has_run(state, target, spec)
-                        && !has_tasks_of(service, spec)
+                        && !service.has_tasks_of(spec)
                         && will_start(state, service)
                 }
                 None => later.iter().any(|one| {

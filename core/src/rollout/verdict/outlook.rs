@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::Case;
-use crate::deployment::has_tasks_of;
 use crate::model::settings::Value;
 use crate::model::{
     DeploymentState, NAMESPACE_LABEL, Promotion, ReleasePhase, Service, Task, TaskState, Timestamp,
@@ -159,7 +158,7 @@ fn cure(state: &State, service: &Service) -> String {
         .iter()
         .rfind(|one| one.state == DeploymentState::Succeeded);
     match good.and_then(|good| Some((&good.stack, good.spec_of(name)?))) {
-        Some((stack, spec)) if !has_tasks_of(service, spec) => {
+        Some((stack, spec)) if !service.has_tasks_of(spec) => {
             format!("run `swarmlet stack rollback {stack}`")
         }
         None if service.previous_spec.is_some()

@@ -19,6 +19,7 @@
 mod containers;
 mod https;
 mod identity;
+mod served;
 mod split;
 mod successor;
 
@@ -34,6 +35,7 @@ use crate::state::State;
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
 pub use https::{Https, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
+pub use served::{Served, served};
 pub use split::Split;
 
 /// The weight of every endpoint for now: all tasks of a service are equal.
@@ -140,7 +142,7 @@ pub enum EndpointState {
 /// no listener any more, so its port is free at once.
 #[must_use]
 pub fn derive(state: &State) -> Table {
-    let served = crate::handover::served(state);
+    let served = served(state.services());
     let mut listeners: Vec<Listener> = served
         .iter()
         .map(|(service, port)| listener(state, service, port))

@@ -25,6 +25,9 @@ use crate::{Backup, BackupSource};
 
 /// The commands that no recorded log has. A new one is listed here until `record-objects` has recorded its release.
 const NOT_RECORDED: &[&str] = &[
+    // No release has these yet.
+    "HandOver",
+    "OpenGate",
     // No program proposes it.
     "KeepTask",
     // These need managers of two versions.
@@ -129,7 +132,10 @@ fn the_logs_have_every_command() {
             missing = &missing - &replay(&dir.path().join(host)).commands;
         }
     }
-    assert_eq!(Vec::from_iter(missing), NOT_RECORDED);
+    assert_eq!(
+        missing,
+        NOT_RECORDED.iter().map(|&it| it.to_owned()).collect()
+    );
 }
 
 #[test]
@@ -272,11 +278,15 @@ fn check_idle(state: &State) {
         ..Heard::default()
     };
     let mut decisions = Rounds::default().decide(state, heard, state.time(), 1);
-    decisions.retain(|one| {
-        !matches!(
-            one.command,
-            Command::ReportProblems { .. } | Command::RaiseSchema { .. }
-        )
+    decisions.retain(|one| match &one.command {
+        Command::ReportProblems { .. } | Command::RaiseSchema { .. } => false,
+        // An open canary is recorded again, with the wording and the counters of this version.
+        Command::StepRelease(step) => {
+            let release = state.service(&step.service).unwrap().release().unwrap();
+            (step.phase, step.percent, step.is_warm)
+                != (release.phase, release.percent, release.is_warm)
+        }
+        _ => true,
     });
     assert!(decisions.is_empty(), "{decisions:?}");
 }

@@ -152,7 +152,7 @@ fn new_services_do_not_start_for_a_failed_deployment() {
     let refusal = crate::admission::service(&shop.world.state, None, &run).unwrap_err();
     assert_eq!(
         refusal.0,
-        "job cron cannot run yet: deployment 2 failed before its turn: deploy the stack again"
+        "job cron cannot run yet: deployment 2 failed before its turn: remove the cause, and deploy the stack again"
     );
 }
 
@@ -319,4 +319,29 @@ fn a_new_migration_is_known_as_one_while_its_dependant_is_held() {
         &shop.world.state,
         &shop.named("migrate")
     ));
+}
+
+#[test]
+fn a_migration_service_holds_back_all_that_share_its_image() {
+    for mode in [ModeKind::Replicated, ModeKind::ReplicatedJob] {
+        let stack = |image| {
+            let mut web = after("migrate", service("web", image));
+            web.depends_on[0].condition = Condition::Completed;
+            let migrate = ServiceSpec {
+                mode: mode.initial(),
+                ..migration(image)
+            };
+            [migrate, web, service("worker", image), job(image)]
+        };
+        let mut shop = Shop::new();
+        for image in ["v1", "broken", "broken"] {
+            shop.deploy(&stack(image));
+        }
+        assert_eq!([shop.started("worker"), shop.started("cron")], [["v1"]; 2]);
+        shop.deploy(&stack("v2"));
+        assert_eq!(
+            shop.images(),
+            ["cron v2", "migrate v2", "web v2", "worker v2"]
+        );
+    }
 }

@@ -102,6 +102,14 @@ fn a_renamed_service_serves_until_its_heir_does() {
 }
 
 #[test]
+fn a_pruned_service_serves_until_the_wider_route_has_its_new_version() {
+    let mut shop = Shop::new();
+    shop.deploy(&[routed("web", "v1", "/"), routed("api", "v1", "/api")]);
+    shop.check(&[routed("web", "broken", "/")], &["/ web; /api/ api"]);
+    shop.check(&[routed("web", "v2", "/")], &["/ web; /api/ api", "/ web"]);
+}
+
+#[test]
 fn an_owner_goes_first_if_its_heir_needs_its_data_or_its_place() {
     let edits: [fn(&mut ServiceSpec); 2] = [
         |it| it.task.containers[0].mounts = vec![volume("data")],

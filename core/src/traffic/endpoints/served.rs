@@ -1,0 +1,65 @@
+//! Which service has a port while it moves. `../handover.rs` has the design.
+
+use std::borrow::Cow;
+
+use crate::model::{Conflict, PortSpec, Service};
+
+/// An ingress port of the routing table, with its owner.
+pub type Served<'a> = (&'a Service, Cow<'a, PortSpec>);
+
+/// The ports that balancers serve. No two of them conflict.
+#[must_use]
+pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>> {
+    let services = services.filter(|service| !service.removing);
+    let (settled, moving): (Vec<&Service>, Vec<&Service>) =
+        services.partition(|service| service.gate.is_none() && service.former_ports.is_none());
+    let mut all: Vec<Served<'_>> = Vec::new();
+    for service in settled {
+        all.extend(
+            service
+                .settled_ports()
+                .map(|port| (service, Cow::Borrowed(port))),
+        );
+    }
+    for &service in &moving {
+        for port in service.settled_ports() {
+            let mut current = service.spec.ports.iter();
+            let current = current.find(|it| it.is_among(std::slice::from_ref(port)));
+            let rest = rest_of(current.unwrap_or(port), &all);
+            all.extend(rest.map(|rest| (service, rest)));
+        }
+    }
+    let working = all.len();
+    for &service in &moving {
+        for port in service.added_ports() {
+            let is_covered = all[..working].iter().any(|(_, other)| other.covers(port));
+            let is_free = all.iter().all(|(_, other)| other.conflict(port).is_none());
+            if is_free && (!is_covered || service.spec.is_test_port(port)) {
+                all.push((service, Cow::Borrowed(port)));
+            }
+        }
+    }
+    all
+}
+
+/// A port without the names that others have taken; `None` if nothing is left.
+fn rest_of<'a>(port: &'a PortSpec, taken: &[Served<'_>]) -> Option<Cow<'a, PortSpec>> {
+    let mut rest = Cow::Borrowed(port);
+    while let Some(conflict) = taken.iter().find_map(|(_, other)| other.conflict(&rest)) {
+        let (Conflict::Name(name) | Conflict::Route(name, _) | Conflict::Certificate(name)) =
+            conflict
+        else {
+            return None;
+        };
+        let options = &mut rest.to_mut().options;
+        let names = match &mut options.tls {
+            Some(tls) => &mut tls.names,
+            None => &mut options.route.as_mut()?.hosts,
+        };
+        names.remove(names.iter().position(|own| own == name)?);
+        if names.is_empty() {
+            return None;
+        }
+    }
+    Some(rest)
+}
