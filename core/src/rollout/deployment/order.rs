@@ -99,7 +99,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// Does the same for a migration that is a service of its own.
+    /// Lets the services that get the new image of a migration service wait until it has completed.
     fn follow_migration(&mut self, dependency: &Dependency, all: &[&'a Service]) {
         let migration = all.iter().find(|it| it.spec.name == dependency.service);
         let Some(&migration) = migration.filter(|it| !self.is_proven(it, dependency)) else {
