@@ -285,7 +285,7 @@ impl Agent {
             connected: connection,
             views: views.clone(),
             told: to_watcher,
-            removals: watch::Sender::default(),
+            volumes: watch::Sender::default(),
             farewell: farewell.clone(),
             reader: LenientReader::default(),
             expulsion: Expulsion::default(),

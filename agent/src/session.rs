@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{NodeDescription, Role, Version, VolumeRemoval};
+use swarmlet_core::model::{NodeDescription, Role, Version};
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::{IdentityStore, channel};
@@ -96,8 +96,8 @@ pub(crate) struct Session {
     pub(crate) views: Views,
     /// What the managers report about the other nodes.
     pub(crate) told: watch::Sender<Told>,
-    /// The volumes that the manager of this session wants removed.
-    pub(crate) removals: watch::Sender<Vec<VolumeRemoval>>,
+    /// The volumes that the manager of this session wants removed or stamped.
+    pub(crate) volumes: watch::Sender<volumes::Wanted>,
     /// Sends logs to managers that request them.
     pub(crate) publisher: Publisher,
     pub(crate) executor: Executor,
@@ -240,11 +240,11 @@ impl Session {
                 let farewell = self.farewell.wanted.clone();
                 let measuring =
                     send_cpu(&link, self.runtime.kind(), self.statuses.clone(), &farewell);
-                self.removals.send_replace(Vec::new());
+                self.volumes.send_replace(volumes::Wanted::default());
                 let listing = send_volumes(
                     &link,
                     self.runtime.clone(),
-                    self.removals.subscribe(),
+                    self.volumes.subscribe(),
                     &farewell,
                 );
                 tokio::select! {

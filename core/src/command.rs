@@ -6,14 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::Restoration;
 use crate::model::{
-    AcmeAccount, BackupSchedule, Certificate, Cluster, ClusterSpec, DeploymentEnd, DeploymentId,
-    FileId, FileKind, FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId, NetworkSpec,
-    NewDeployment, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice, Operation,
-    OperationStep, PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec, StackChange,
-    TaskId, TaskState, TaskStatus, Timestamp, UpdateState, Version, VolumeCopy, VolumeReport,
+    AcmeAccount, BackupNote, BackupSchedule, Certificate, Cluster, ClusterSpec, DeploymentEnd,
+    DeploymentId, FileId, FileKind, FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId,
+    NetworkSpec, NewDeployment, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice,
+    Operation, OperationStep, PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec,
+    StackChange, TaskId, TaskState, TaskStatus, Timestamp, UpdateState, Version, VolumeCopy,
+    VolumeReport,
 };
+use crate::model::{BackupKey, Restoration};
 
 /// The content of one log entry: commands that were collected for a few milliseconds, because writing one to disk
 /// costs as much as writing a hundred. Each command succeeds or fails independently.
@@ -75,6 +76,8 @@ pub enum Command {
     },
     /// Records that a user has seen the backup key.
     ShowBackupKey,
+    /// Replaces the backup key with one that contains it, and that a user has seen.
+    ReplaceBackupKey(BackupKey),
     /// Applies all staged changes that return the cluster to a backup, or none.
     Restore(Box<Restoration>),
     /// Records that a volume no longer waits for its data from a backup set.
@@ -82,6 +85,8 @@ pub enum Command {
         /// The volume's name.
         volume: String,
     },
+    /// Records the newest backup of a volume.
+    NoteBackup(Box<BackupNote>),
     /// Records which manager leads.
     Lead(Leader),
     /// Starts using a newer schema of the state.

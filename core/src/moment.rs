@@ -1,9 +1,13 @@
 //! Reads and writes timestamps in RFC 3339, as engines, files and people use them.
 
+mod ago;
+
 use time::format_description::StaticFormatDescription;
 use time::macros::{datetime, format_description};
 use time::parsing::Parsed;
 use time::{Date, OffsetDateTime, Time, UtcOffset};
+
+pub use ago::ago;
 
 /// How Docker writes timestamps: always with nine digits.
 const NANOSECONDS: StaticFormatDescription =

@@ -36,6 +36,23 @@ impl LocalBackups for BackupsService {
         Ok(Response::new(v1::ShowBackupKeyResponse { key }))
     }
 
+    async fn draw_backup_key(
+        &self,
+        _: Request<v1::DrawBackupKeyRequest>,
+    ) -> Result<Response<v1::BackupKey>, Status> {
+        let key = manager(&self.0).await?.draw_backup_key().await?;
+        Ok(Response::new((&key).into()))
+    }
+
+    async fn use_backup_key(
+        &self,
+        request: Request<v1::BackupKey>,
+    ) -> Result<Response<v1::UseBackupKeyResponse>, Status> {
+        let key = request.into_inner().try_into()?;
+        manager(&self.0).await?.use_backup_key(key).await?;
+        Ok(Response::new(v1::UseBackupKeyResponse {}))
+    }
+
     async fn save_cluster(
         &self,
         request: Request<v1::SaveClusterRequest>,
@@ -90,7 +107,9 @@ async fn restore(
     // Below Raft's files, so that it is removed together with the manager's other copies of the state.
     let keep_in = daemon.layout.root().join("raft").join("replaced");
     let manager = manager(&daemon).await?;
-    manager.restore(source, mode, &keep_in).await
+    manager
+        .restore(source, mode, &request.sent_blobs, &keep_in)
+        .await
 }
 
 async fn on_new_host(
@@ -102,7 +121,7 @@ async fn on_new_host(
     if request.key.is_empty() {
         return Err(Status::failed_precondition(NO_KEY));
     }
-    let backup = Backup::open(source, &request.key).await?;
+    let mut backup = Backup::open(source, &request.key).await?;
     let root = backup.state.cluster().map(|it| &it.root_ca.certificate);
     let is_wanted = root.is_some_and(|root| ca_digest(root)[..] == request.root_digest[..]);
     if !request.root_digest.is_empty() && !is_wanted {
@@ -111,7 +130,9 @@ async fn on_new_host(
              backup by hand, or store the right key",
         ));
     }
-    let answer = describe(&backup);
+    let mut answer = describe(&backup);
+    let supply = backup.supply(&backup.state, &request.sent_blobs).await?;
+    answer.changes.extend(supply.on_new_host(&mut backup.state));
     match mode {
         RestoreMode::DryRun => return Ok(answer),
         RestoreMode::Confirmed(confirmed) => check_confirmed(&answer, &confirmed)?,
@@ -144,14 +165,13 @@ fn describe(backup: &Backup) -> v1::RestoreClusterResponse {
         let (name, host) = (&volume.name, &volume.hostname);
         changes.push(match returning.iter().find(|(saved, _)| saved == name) {
             Some((_, time)) => {
-                format!("restore volume {name} from its backup of {time}, unless {host} reconnects")
+                let other = backup.manual.get(name).map(|it| format!("; {it}")).unwrap_or_default();
+                format!("restore volume {name} from its backup of {time}, unless {host} reconnects{other}")
             }
-            None if backup.dumps.contains(name) => format!(
-                "wait for volume {name} on {host}: its backup is a dump, which needs `swarmlet volume rm` and \
-                 then `swarmlet volume restore --load`"
-            ),
             None => {
-                format!("wait for volume {name} on {host}: this backup does not contain its data")
+                let why = backup.manual.get(name);
+                let why = why.map_or("this backup does not contain its data", String::as_str);
+                format!("wait for volume {name} on {host}: {why}")
             }
         });
     }

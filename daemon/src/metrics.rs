@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use swarmlet_core::model::{Timestamp, Volume};
+use swarmlet_core::state::State;
 use swarmlet_lb::metrics::{Labels, Page, signed};
 use swarmlet_lb::status::Status;
 use swarmlet_manager::Manager;
@@ -43,6 +45,7 @@ pub(crate) async fn page(phase: &Phase) -> Page {
         metrics.gauges("problems", "Problems known to this node, by kind", problems);
         if let Some(manager) = &active.manager {
             cluster(&mut metrics, manager);
+            backups(&mut metrics, &manager.state(), manager.raft().now());
         }
         let mut generations = active.balancer.generations().await;
         hide_private_ports(&mut generations);
@@ -113,4 +116,37 @@ fn cluster(page: &mut Page, manager: &Manager) {
         )
     });
     page.gauges("tasks", "Tasks by service and state", tasks);
+}
+
+/// A manager's series about backups.
+fn backups(page: &mut Page, state: &State, now: Timestamp) {
+    let mut by_volume = |name, help, value: &dyn Fn(&Volume) -> Option<u64>| {
+        let series = |it: &Volume| Some((vec![("volume".to_owned(), it.name.clone())], value(it)?));
+        page.gauges(name, help, state.volumes().filter_map(series));
+    };
+    by_volume(
+        "volume_has_backup",
+        "Whether a backup of the volume's data is known",
+        &|it| Some(it.last_backup.is_some().into()),
+    );
+    by_volume(
+        "volume_backup_age_seconds",
+        "Age of the volume's last backup",
+        &|it| Some(now.since(it.last_backup.as_ref()?.at).as_secs()),
+    );
+    by_volume(
+        "volume_backup_bytes",
+        "Size of the volume's last backup",
+        &|it| Some(it.last_backup.as_ref()?.bytes),
+    );
+    if let Some(schedule) = state.backup_schedule() {
+        let help = "Age of the last complete set or, without one, of the schedule";
+        page.gauge(
+            "backup_age_seconds",
+            help,
+            signed(schedule.age(now).as_secs()),
+        );
+        let help = "Failed attempts since the last complete set";
+        page.gauge("backup_failures", help, schedule.failures);
+    }
 }

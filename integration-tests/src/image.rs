@@ -1,4 +1,4 @@
-//! Container images: most contain only a static binary, two contain Debian's programs.
+//! Container images: most contain only a static binary, three contain Debian's programs.
 
 use std::{
     collections::BTreeSet,
@@ -111,6 +111,17 @@ impl Image {
     /// If one of the packages is not installed.
     pub fn servers() -> Result<Self> {
         Self::of_packages("servers", &SERVERS)
+    }
+
+    /// `databases`: [`servers`](Self::servers) with `mariadbd`, and bash for entrypoints.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn databases() -> Result<Self> {
+        let tools = ["bash", "coreutils", "diffutils", "grep", "hostname", "sed"];
+        let mariadb = ["mariadb-client", "mariadb-server-core"];
+        Self::of_packages("databases", &[&SERVERS[..], &tools, &mariadb].concat())
     }
 
     fn of_packages(name: &str, packages: &[&str]) -> Result<Self> {

@@ -9,6 +9,7 @@ use swarmlet_core::notices;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster_backup;
 use crate::leader::{self, leads};
 use crate::raft::Raft;
 
@@ -44,7 +45,10 @@ async fn publish(raft: &Raft, client: &Client) {
             continue;
         }
         match client.publish_cluster(&name, &record).await {
-            Ok(()) => (published, at) = (Some(record), Instant::now()),
+            Ok(()) => {
+                (published, at) = (Some(record), Instant::now());
+                cluster_backup::repair_parameter(raft).await;
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot publish the managers: new hosts may not find this cluster");
                 published = None;

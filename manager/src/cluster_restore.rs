@@ -9,6 +9,7 @@ use std::{fs, io};
 use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
+use swarmlet_core::images::backups::Supply;
 use swarmlet_core::model::{Location, ManagerInfo, Node, NodeId, StackChange};
 use swarmlet_core::random::Random;
 use swarmlet_core::restore::{self, Plan};
@@ -71,7 +72,7 @@ impl Manager {
         Ok((!request.only_first || !was_shown).then(|| key.to_text().to_string()))
     }
 
-    /// Backs up the cluster into a bucket, or else into the answer.
+    /// Backs up the cluster into a bucket with its images, or else into the answer.
     ///
     /// # Errors
     /// This manager has no state yet, or the bucket fails.
@@ -79,7 +80,7 @@ impl Manager {
         let is_stale = !is_current(self.raft(), &self.inner.dialer).await;
         let state = self.state();
         let id = state.cluster().ok_or_else(status::not_leader)?.id.clone();
-        let sealed = seal(state).await?;
+        let sealed = seal(state.clone()).await?;
         let answer = v1::SaveClusterResponse {
             bytes: sealed.len() as u64,
             is_stale,
@@ -91,11 +92,25 @@ impl Manager {
         let target = backup_sets::target(&bucket, &id, clock::now(), &Item::Cluster);
         let failed = |error: StoreError| Status::failed_precondition(error.to_string());
         let store = Store::from_environment();
+        // The state is worth having even if the images fail, as they may when most hosts are lost.
+        let saved = self.inner.images().save(&store, &state, &target).await;
         let mut upload = store.put(&target).await.map_err(failed)?;
         upload.write(&sealed).await.map_err(failed)?;
         upload.finish().await.map_err(failed)?;
         let location = target.to_string();
-        Ok(v1::SaveClusterResponse { location, ..answer })
+        let warnings = match saved
+            .map_err(|error| format!("{location} has the cluster, but not all its images: {error}"))
+        {
+            Ok(lost) => lost,
+            Err(text) if is_stale => vec![text],
+            Err(text) => return Err(Status::failed_precondition(text)),
+        };
+        Ok(v1::SaveClusterResponse {
+            location,
+            warnings,
+            has_images: true,
+            ..answer
+        })
     }
 
     /// Returns the running cluster to one of its backups. The state that this replaces is saved in `keep_in`.
@@ -106,10 +121,12 @@ impl Manager {
         &self,
         source: BackupSource,
         mode: RestoreMode,
+        sent_blobs: &[String],
         keep_in: &Path,
     ) -> Result<v1::RestoreClusterResponse, Status> {
         let backup = Backup::open_own(source, &self.state()).await?;
-        let (state, plan) = self.plan_restore(&backup).await?;
+        let supply = backup.supply(&self.state(), sent_blobs).await?;
+        let (state, plan) = self.plan_restore(&backup, &supply).await?;
         let answer = v1::RestoreClusterResponse {
             changes: plan.changes,
             ..backup.summary()
@@ -123,13 +140,17 @@ impl Manager {
             return Ok(answer);
         }
         let replaced = keep(state, keep_in.to_owned()).await?;
-        self.carry_out(&plan.commands, &backup).await?;
+        self.carry_out(&plan.commands, &backup, &supply).await?;
         tracing::warn!(backup = %backup.time, changes = ?answer.changes, "restored the cluster");
         let replaced = replaced.display().to_string();
         Ok(v1::RestoreClusterResponse { replaced, ..answer })
     }
 
-    async fn plan_restore(&self, backup: &Backup) -> Result<(Arc<State>, Plan), Status> {
+    async fn plan_restore(
+        &self,
+        backup: &Backup,
+        supply: &Supply,
+    ) -> Result<(Arc<State>, Plan), Status> {
         let request = v1::ReadVersionRequest::default();
         let current = catch_up(self.raft(), &self.inner.dialer, request);
         let current = timeout(CURRENT_WAIT, current).await;
@@ -137,7 +158,7 @@ impl Manager {
         let state = self.state();
         let seed = random::bits().map_err(status::of_randomness)?;
         let mut random = Random::new((seed >> 64) as u64);
-        let plan = restore::plan(&state, &backup.state, &mut random)
+        let plan = restore::plan(&state, &backup.state, supply, &mut random)
             .map_err(|error| Status::failed_precondition(status::chain(&error)))?;
         for command in &plan.commands {
             let Command::StageChange { change, .. } = command else {
@@ -154,7 +175,12 @@ impl Manager {
         Ok((state, plan))
     }
 
-    async fn carry_out(&self, commands: &[Command], backup: &Backup) -> Result<(), Status> {
+    async fn carry_out(
+        &self,
+        commands: &[Command],
+        backup: &Backup,
+        supply: &Supply,
+    ) -> Result<(), Status> {
         let relay = self.relay();
         for command in commands {
             let Err(error) = relay.propose(command).await else {
@@ -162,7 +188,7 @@ impl Manager {
             };
             let (reason, is_last) = (error.message(), matches!(command, Command::Restore(_)));
             // A leader that was lost may have committed the last command, whose repetition is then refused.
-            let outcome = match self.plan_restore(backup).await {
+            let outcome = match self.plan_restore(backup, supply).await {
                 Ok((_, rest)) if rest.commands.is_empty() => return Ok(()),
                 Err(_) if is_last => "it may still take effect: run the command again",
                 _ => "nothing has changed",
@@ -184,7 +210,7 @@ impl Manager {
         self.inner.return_failures.pending(&self.state())
     }
 
-    fn relay(&self) -> Relay {
+    pub(crate) fn relay(&self) -> Relay {
         Relay {
             own: self.restores(),
             dialer: Dialer::new(self.identities().clone()),

@@ -61,6 +61,7 @@ pub(crate) fn crowd(count: u32) -> State {
         restart: Default::default(),
         private_ports: false,
         moving: false,
+        interruption: None,
         volume_identities: Default::default(),
         networks: Vec::new(),
         draining: None,

@@ -50,7 +50,7 @@ use crate::error::ManagerError;
 use crate::events::EventsService;
 use crate::exec::ExecService;
 use crate::forward::{self, Forwarder};
-use crate::images::ImageStore;
+use crate::images::{self, ImageStore};
 use crate::leader;
 use crate::leader::reports::Intake;
 use crate::leader::volatile::VolatileState;
@@ -140,6 +140,7 @@ pub(crate) struct Inner {
     bulk: BulkService,
     volumes: Volumes,
     pub(crate) return_failures: Failures,
+    image_memory: Arc<Mutex<images::Memory>>,
     /// Whether an earlier request timed out while waiting for a leader.
     leaderless: Arc<AtomicBool>,
     features: &'static [Feature],
@@ -151,8 +152,9 @@ pub(crate) struct Inner {
 }
 
 impl Inner {
-    fn images(&self) -> ImageStore {
+    pub(crate) fn images(&self) -> ImageStore {
         ImageStore {
+            memory: self.image_memory.clone(),
             node: self.identities.identity().node.clone(),
             raft: self.raft.clone(),
             dialer: self.dialer.clone(),
@@ -202,6 +204,7 @@ impl Manager {
         let key = crate::cluster_backup::key;
         let inner = Inner {
             return_failures: Failures::default(),
+            image_memory: Arc::default(),
             volumes: Volumes::new(
                 raft.clone(),
                 dialer.clone(),
@@ -256,10 +259,12 @@ impl Manager {
         ));
         tasks.spawn(inner.fetcher().run(stop()));
         tasks.spawn(inner.images().keep());
+        tasks.spawn(inner.images().bring_back());
         tasks.spawn(inner.volumes.clone().run_errands());
         tasks.spawn(scheduled::run(
             inner.raft.clone(),
             inner.volumes.clone(),
+            inner.images(),
             stop(),
         ));
         tasks.spawn(evacuation::run(

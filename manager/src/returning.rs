@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_sets::Item;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Location, LostVolume, OperationKind};
+use swarmlet_core::model::{Location, LostVolume, NodeId, NodeSpec, OperationKind};
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
 use tokio::time::{Instant, sleep};
@@ -36,6 +35,18 @@ struct Failure {
     reason: String,
     pause: Duration,
     at: Instant,
+    /// A failure no longer counts once a host has joined or got a label, or another volume has returned.
+    circumstances: Circumstances,
+}
+
+type Circumstances = (Vec<NodeSpec>, Vec<NodeId>);
+
+fn circumstances(state: &State) -> Circumstances {
+    let nodes = state
+        .nodes()
+        .filter(|it| it.is_ready() || it.host_answers());
+    let owners = state.volumes().map(|volume| volume.node.clone());
+    (nodes.map(|it| it.spec.clone()).collect(), owners.collect())
 }
 
 /// Fetches volumes while this manager leads.
@@ -48,7 +59,7 @@ pub(crate) struct Fetcher {
 impl Failures {
     /// The volumes that still have to return, each with the reason of its last failure, or an empty text.
     pub(crate) fn pending(&self, state: &State) -> BTreeMap<String, String> {
-        let (failures, cluster) = (self.lock(), state.cluster());
+        let (failures, cluster) = (self.current(state), state.cluster());
         let returning = cluster.and_then(|cluster| cluster.returning.as_ref());
         let volumes = returning.into_iter().flat_map(|it| &it.volumes);
         let reason = |name: &str| failures.get(name).map(|it| it.reason.clone());
@@ -57,22 +68,32 @@ impl Failures {
             .collect()
     }
 
-    fn is_paused(&self, name: &str) -> bool {
-        let failures = self.lock();
+    fn is_paused(&self, state: &State, name: &str) -> bool {
+        let failures = self.current(state);
         failures
             .get(name)
             .is_some_and(|it| it.at.elapsed() < it.pause)
     }
 
-    fn note(&self, name: &str, reason: String) {
-        let mut failures = self.lock();
+    fn note(&self, state: &State, name: &str, reason: String) {
+        let mut failures = self.current(state);
         let longer = failures.get(name).map(|it| (it.pause * 2).min(PAUSE.1));
         let (pause, at) = (longer.unwrap_or(PAUSE.0), Instant::now());
-        failures.insert(name.to_owned(), Failure { reason, pause, at });
+        failures.insert(
+            name.to_owned(),
+            Failure {
+                reason,
+                pause,
+                at,
+                circumstances: circumstances(state),
+            },
+        );
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self, state: &State) -> MutexGuard<'_, BTreeMap<String, Failure>> {
+        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|_, it| it.circumstances == circumstances(state));
+        failures
     }
 }
 
@@ -101,7 +122,7 @@ impl Fetcher {
             NextReturn::Restore(lost) => {
                 let names = std::slice::from_ref(&lost.name);
                 let mut operations = state.operations();
-                !self.failures.is_paused(&lost.name)
+                !self.failures.is_paused(&state, &lost.name)
                     && !operations.any(|it| it.is_active() && it.touches(names))
             }
         };
@@ -119,7 +140,7 @@ impl Fetcher {
                 if let Err(reason) = self.fetch(&state, lost).await {
                     let what = format!("volume {}", lost.name);
                     notifier::failed(&self.raft, OperationKind::Restore, &what, &reason).await;
-                    self.failures.note(&lost.name, reason);
+                    self.failures.note(&state, &lost.name, reason);
                 }
             }
         }
@@ -131,9 +152,16 @@ impl Fetcher {
         let set = cluster.returning.as_ref().map_or("", |it| &it.set);
         let prefix: Location = set.parse().map_err(text)?;
         let key = cluster_backup::key(state).map_err(|status| status.message().to_owned())?;
-        let (store, item) = (Store::from_environment(), Item::Volume(lost.name.clone()));
-        let found = store.find(&prefix, &item, Some(&cluster.id)).await;
-        let download = store.get(&found.map_err(text)?).await.map_err(text)?;
+        let store = Store::from_environment();
+        let history = self
+            .volumes
+            .history(&store, &prefix, &lost.name)
+            .await
+            .map_err(text)?;
+        let saved = history
+            .of_present_data()
+            .ok_or("the backup of its data is gone")?;
+        let download = store.get(&saved.location).await.map_err(text)?;
         // S3 may have been slow, and another restore may have given the volume to a node meanwhile.
         let now = self.raft.state();
         if !next_return(&now).any(|next| next == NextReturn::Restore(lost)) {

@@ -16,6 +16,7 @@ macro_rules! redacted {
 
 redacted!(
     AwsProof,
+    BackupKey,
     BulkFrame,
     FileContent,
     ExecInput,

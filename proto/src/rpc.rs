@@ -151,7 +151,9 @@ pub static RPCS: &[Rpc] = &[
     row("Exec/AskAgent",                    Managers,         Closed, Changes, AnyManager),
     row("Exec/Serve",                       Nodes,            Closed, Changes, AnyManager),
     row("Notifications/InspectNotifier",    Managers,         Open,   Reads,   LeaderIfAny),
+    row("Notifications/ListFindings",       Managers,         Open,   Reads,   LeaderIfAny),
     row("Notifications/SetNotifyUrl",       Managers,         Open,   Changes, Leader),
+    row("Notifications/SetPingUrl",         Managers,         Open,   Changes, Leader),
     row("Notifications/TestNotifier",       Managers,         Open,   Changes, Leader),
 
     row("Images/ListImages",                Managers,         Open,   Reads,   LeaderIfAny),
@@ -172,6 +174,7 @@ pub static RPCS: &[Rpc] = &[
     row("BackupSchedules/ConfigureBackups", Managers,         Open,   Changes, Leader),
     row("BackupSchedules/RequestBackup",    Managers,         Open,   Changes, Leader),
     row("VolumeData/BackUp",                Managers,         Open,   Changes, AnyManager),
+    row("VolumeData/Recover",               Managers,         Open,   Changes, AnyManager),
     row("VolumeData/Relocate",              Managers,         Open,   Changes, AnyManager),
     row("VolumeData/Restore",               Managers,         Open,   Changes, AnyManager),
     row("VolumeData/ProposeOperation",      Managers,         Open,   Changes, LeaderDirectly),
@@ -204,12 +207,15 @@ pub static RPCS: &[Rpc] = &[
     row("Local/Leave",                      Nobody,           Open,   Changes, Daemon),
     row("LocalBalancer/BalancerStatus",     Nobody,           Open,   Reads,   Daemon),
     row("LocalBalancer/BalancerRestart",    Nobody,           Open,   Changes, Daemon),
+    // Changes nothing, but the answer contains the key in use.
+    row("LocalBackups/DrawBackupKey",       Nobody,           Open,   Changes, Daemon),
     row("LocalBackups/ListReturning",       Nobody,           Open,   Reads,   Daemon),
     row("LocalBackups/RestoreCluster",      Nobody,           Open,   Changes, Daemon),
     // Returns the whole state, or writes it to a bucket.
     row("LocalBackups/SaveCluster",         Nobody,           Open,   Changes, Daemon),
     // Returns the key, and records that a user has seen it.
     row("LocalBackups/ShowBackupKey",       Nobody,           Open,   Changes, Daemon),
+    row("LocalBackups/UseBackupKey",        Nobody,           Open,   Changes, Daemon),
 ];
 
 const fn row(

@@ -39,9 +39,6 @@ pub enum Duty {
 type Texts = [&'static str; 3];
 
 impl Duty {
-    /// The name of [`Duty::KernelPath`] in impairments.
-    pub const KERNEL_PATH: &str = "kernel-path";
-
     pub(super) fn impairment(self, reason: &str) -> Impairment {
         let [duty, failure, remedy] = self.texts().map(str::to_owned);
         Impairment {
@@ -96,7 +93,7 @@ impl Duty {
                 "check the daemon's limit of open files, and restart the daemon (systemctl restart swarmlet)",
             ],
             Self::KernelPath => [
-                Self::KERNEL_PATH,
+                Impairment::KERNEL_PATH,
                 "cannot use the kernel path, so the proxy or the relay forwards these connections",
                 "run `swarmlet doctor` on the node for the remedy; the kernel path needs TCP port 2373 open between \
                  the nodes",

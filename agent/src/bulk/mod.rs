@@ -4,6 +4,8 @@
 //! answers one request after the other, and the first failure ends the connection.
 
 mod build;
+mod disk;
+mod observe;
 mod program;
 mod swap;
 mod volumes;

@@ -64,6 +64,23 @@ impl Staging {
         rename(&self.replaced(), volume)
     }
 
+    /// Takes the directory of another volume as the incoming data, and leaves an empty one there.
+    pub(super) fn take(&self, scratch: &Path) -> io::Result<()> {
+        rustix::fs::syncfs(File::open(scratch)?)?;
+        rename(scratch, &self.incoming())?;
+        fs::create_dir(scratch)
+    }
+
+    /// Whether the installation has replaced any file.
+    pub(super) fn has_replaced(&self) -> io::Result<bool> {
+        Ok(self.has_begun()? && fs::read_dir(self.replaced())?.next().is_some())
+    }
+
+    /// Makes the replaced data the directory of an empty volume.
+    pub(super) fn keep_replaced(&self, volume: &Path) -> io::Result<()> {
+        rename(&self.replaced(), volume)
+    }
+
     /// Deletes all data. The engine could do that, too, but not within the time limit of a call.
     pub(super) fn clear(&self) -> io::Result<()> {
         // Half-deleted data must not look like one of the states.

@@ -3,24 +3,24 @@
 //! Incoming data is staged in a second volume of the engine, `swarmlet-staging-OPERATION-NAME`. It is on the right file
 //! system, users can see it, and the real volume does not exist before its data is complete.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, OpenOptions};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io::{self, BufReader, Seek};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use swarmlet_archive::tree::{self, Listing, Source, Totals};
 use swarmlet_core::model::OperationId;
+use swarmlet_core::operations::loader::scratch_prefix;
 use swarmlet_proto::bulk::Link;
 use swarmlet_proto::v1::volume_request::Kind;
-use swarmlet_proto::v1::{VolumeReply, VolumeRequest};
+use swarmlet_proto::v1::{VolumeReply, VolumeRequest, VolumeTidy};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
+use super::disk::{free_bytes, temporary, usage};
 use super::swap::Staging;
-use super::{blocking, program, too_old};
-use crate::random::random;
+use super::{blocking, observe, program, too_old};
 use crate::runtime::volume::HostVolume;
 use crate::runtime::{Runtime, Scope};
 
@@ -105,32 +105,89 @@ impl Volumes {
                 unpacked.await.map(counted)
             }
             Kind::Install(_) => self.install(&request).await,
-            Kind::Tidy(tidy) => {
-                if let Some((volume, staging)) = self.staging(&request).await? {
-                    if tidy.undo {
-                        self.undo(&request.volume, &staging).await?;
-                    }
-                    blocking(move || staging.clear()).await?;
-                    self.remove(&volume).await?;
-                }
-                Ok(VolumeReply::default())
-            }
+            Kind::Tidy(tidy) => self.tidy(&request, tidy).await,
             Kind::Dump(command) => {
-                let sent = program::dump(&*self.runtime, &self.scope, &command, &link.output);
-                sent.await.map(of_length)
+                program::dump(&*self.runtime, &self.scope, &command, &link.output).await
             }
             Kind::Load(command) => {
-                let directory = directory(&self.recorded(&request).await?)?;
-                let received = link.input.read_with(move |body| {
-                    let mut file = temporary(&directory)?;
-                    io::copy(&mut BufReader::with_capacity(256 << 10, body), &mut file)?;
-                    file.rewind().map(|()| file)
-                });
-                let dump = received.await?.into();
-                let loaded = program::load(&*self.runtime, &self.scope, &command, dump);
-                loaded.await.map(of_length)
+                let dump = receive(link, directory(&self.recorded(&request).await?)?).await?;
+                program::load(&*self.runtime, &self.scope, &command, dump.into()).await
+            }
+            Kind::Receive(_) => {
+                let Staging(staged) = self.staging(&request).await?.ok_or_else(unstaged)?.1;
+                let dump = self.spool.insert(receive(link, staged.clone()).await?);
+                Ok(VolumeReply {
+                    free_bytes: free_bytes(&staged)?,
+                    ..of_length(dump.metadata()?.len())
+                })
+            }
+            Kind::LoadReceived(command) => {
+                let dump = self.spool.take().ok_or_else(unstaged)?;
+                program::load(&*self.runtime, &self.scope, &command, dump.into()).await
+            }
+            Kind::Collect(_) => self.collect(&request).await,
+            Kind::Observe(task) => self.observe(&request, &task).await,
+        }
+    }
+
+    async fn observe(&self, request: &VolumeRequest, task: &str) -> io::Result<VolumeReply> {
+        let mut reply = observe::container(&*self.runtime, &self.scope, task).await?;
+        // A dump also works for a volume whose files the daemon cannot see.
+        if request.identity.is_some()
+            && let Ok(found) = self.measure(request).await
+        {
+            (reply.bytes, reply.labels) = (found.bytes, found.labels);
+        }
+        Ok(reply)
+    }
+
+    async fn collect(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
+        let staging = self.staging(request).await?.ok_or_else(unstaged)?.1;
+        let name = format!("{}0", self.scratch_prefix(request)?);
+        let scratch = directory(&self.find(&name).await?.ok_or_else(unstaged)?)?;
+        self.check_unused(&name).await?;
+        let taken = blocking(move || {
+            staging.take(&scratch)?;
+            usage(staging.incoming())
+        });
+        taken.await.map(counted)
+    }
+
+    async fn tidy(&self, request: &VolumeRequest, tidy: VolumeTidy) -> io::Result<VolumeReply> {
+        if let Some((volume, staging)) = self.staging(request).await? {
+            if tidy.undo {
+                self.undo(&request.volume, &staging).await?;
+            } else if let Some(name) = tidy.kept_as
+                && staging.has_replaced()?
+            {
+                let kept = match self.find(&name).await? {
+                    Some(kept) => Ok(kept),
+                    None => self.runtime.create_volume(&name, &BTreeMap::new()).await,
+                };
+                let (staging, kept) = (staging.clone(), kept.map_err(io::Error::other)?);
+                blocking(move || staging.keep_replaced(&directory(&kept)?)).await?;
+            }
+            blocking(move || staging.clear()).await?;
+            self.remove(&volume).await?;
+        }
+        let prefix = self.scratch_prefix(request)?;
+        for volume in self
+            .runtime
+            .volumes()
+            .await
+            .map_err(io::Error::other)?
+            .volumes
+        {
+            if volume.reported.name.starts_with(&prefix) {
+                self.remove(&volume).await?;
             }
         }
+        Ok(VolumeReply::default())
+    }
+
+    fn scratch_prefix(&self, request: &VolumeRequest) -> io::Result<String> {
+        let operation = OperationId::parse(&request.operation).map_err(io::Error::other)?;
+        Ok(scratch_prefix(&operation, self.scope.node.as_str()))
     }
 
     async fn measure(&self, request: &VolumeRequest) -> io::Result<VolumeReply> {
@@ -348,38 +405,12 @@ fn counted(totals: Totals) -> VolumeReply {
     }
 }
 
-/// A file next to the directory of a volume. It has no name, so not even a crash leaves it behind.
-fn temporary(directory: &Path) -> io::Result<File> {
-    let path = directory.with_file_name(format!("spool-{:x}", random()));
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create_new(true).mode(0o600);
-    let file = options.open(&path)?;
-    fs::remove_file(path).map(|()| file)
-}
-
-fn free_bytes(directory: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(directory)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
-/// Estimates the files below a directory and their space on the disk. Files may vanish meanwhile.
-fn usage(top: PathBuf) -> io::Result<Totals> {
-    fs::read_dir(&top)?;
-    let (mut totals, mut linked, mut directories) = (Totals::default(), BTreeSet::new(), vec![top]);
-    while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            let Ok(found) = entry.metadata() else {
-                continue;
-            };
-            if found.is_dir() {
-                directories.push(entry.path());
-                continue;
-            }
-            totals.files += 1;
-            if found.nlink() == 1 || linked.insert(found.ino()) {
-                totals.bytes += found.blocks() * 512;
-            }
-        }
-    }
-    Ok(totals)
+/// Writes the next body into a temporary file.
+async fn receive(link: &mut Link, volume: PathBuf) -> io::Result<File> {
+    let received = link.input.read_with(move |body| {
+        let mut file = temporary(&volume)?;
+        io::copy(&mut BufReader::with_capacity(256 << 10, body), &mut file)?;
+        file.rewind().map(|()| file)
+    });
+    received.await
 }

@@ -7,7 +7,7 @@
 pub(crate) mod listening;
 mod pace;
 pub(crate) mod reach;
-mod sockets;
+pub(crate) mod sockets;
 pub(crate) mod uplink;
 
 use std::collections::{BTreeMap, BTreeSet};

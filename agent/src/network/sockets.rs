@@ -39,14 +39,14 @@ const MAX_DESCRIPTORS: usize = 256;
 
 /// A listening TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Socket {
-    pub(super) address: SocketAddr,
+pub(crate) struct Socket {
+    pub(crate) address: SocketAddr,
     inode: u32,
 }
 
 /// The listening sockets in the network namespace of a process.
 #[derive(Debug)]
-pub(super) struct Sockets {
+pub(crate) struct Sockets {
     netlink: OwnedFd,
 }
 
@@ -56,7 +56,7 @@ impl Sockets {
     /// # Errors
     ///
     /// If the process has ended, or if the daemon may not enter namespaces.
-    pub(super) fn of(pid: u32) -> io::Result<Self> {
+    pub(crate) fn of(pid: u32) -> io::Result<Self> {
         let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
         // Only this thread enters the namespace, and it ends at once. A socket stays in the namespace in which it was
         // opened.
@@ -85,7 +85,7 @@ impl Sockets {
     /// # Errors
     ///
     /// If the kernel does not support the query.
-    pub(super) fn listening(&self) -> io::Result<Vec<Socket>> {
+    pub(crate) fn listening(&self) -> io::Result<Vec<Socket>> {
         let mut sockets = Vec::new();
         for family in [AF_INET, AF_INET6] {
             self.list(family, &mut sockets)?;

@@ -1,11 +1,16 @@
 //! The named volumes of a runtime.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use swarmlet_core::model::ReportedVolume;
+use prost::Message;
+use swarmlet_core::model::{ReportedVolume, VolumeStamp};
+use swarmlet_proto::{durable, v1};
 
 use super::RuntimeError;
+
+/// The file with a volume's stamp. It is next to the data, so containers do not see it, and the engine removes both.
+const STAMP: &str = "swarmlet-stamp";
 
 /// A named volume of the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +40,18 @@ pub struct WrittenMount {
     pub source: String,
     /// Where the host has it.
     pub path: PathBuf,
+}
+
+/// The stamp of the volume with this directory. A damaged one counts as missing, so the cluster replaces it.
+pub(super) fn read_stamp(data: &Path) -> Option<VolumeStamp> {
+    let file = std::fs::read(data.with_file_name(STAMP)).ok()?;
+    let stamp = v1::VolumeStamp::decode(durable::verify(&file).ok()?).ok()?;
+    stamp.try_into().ok()
+}
+
+pub(crate) fn write_stamp(data: &Path, stamp: &VolumeStamp) -> std::io::Result<()> {
+    let content = v1::VolumeStamp::from(stamp).encode_to_vec();
+    durable::replace_with_digest(&data.with_file_name(STAMP), &content)
 }
 
 /// The answer of a runtime without volumes.

@@ -32,8 +32,10 @@ impl Session {
                 self.told.send_modify(|told| told.problems = problems);
             }
             Some(Kind::VolumeRemovals(list)) => {
-                self.removals
-                    .send_replace(self.reader.list("removals", list.removals));
+                self.volumes.send_replace(super::volumes::Wanted {
+                    removals: self.reader.list("removals", list.removals),
+                    stamps: self.reader.list("stamps", list.stamps),
+                });
             }
             Some(Kind::Spec(spec)) => {
                 self.connected.send_modify(|connection| {

@@ -1,17 +1,18 @@
-//! Reports the engine's volumes, and removes those that a user wants removed.
+//! Reports the engine's volumes, stamps them, and removes those that a user wants removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use swarmlet_core::model::{VolumeList, VolumeRemoval};
+use swarmlet_core::model::{ReportedVolume, VolumeList, VolumeRemoval};
 use swarmlet_proto::v1;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::link::{Link, SessionError};
+use crate::runtime::volume::write_stamp;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// Interval of lists without an event, because events may be lost.
@@ -23,19 +24,31 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Pause while the engine is away.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// What the managers want done with the node's volumes.
+#[derive(Clone, Default)]
+pub(crate) struct Wanted {
+    pub(super) removals: Vec<VolumeRemoval>,
+    pub(super) stamps: Vec<ReportedVolume>,
+}
+
 /// Sends the list at the start of a session and after each change, until the node leaves.
 pub(super) async fn send_volumes(
     link: &Link,
     runtime: Arc<dyn Runtime>,
-    mut removals: watch::Receiver<Vec<VolumeRemoval>>,
+    mut orders: watch::Receiver<Wanted>,
     farewell: &CancellationToken,
 ) -> SessionError {
     let mut events = runtime.volume_events().ready_chunks(1024);
     let mut refused = Vec::new();
     let mut sent = None;
     loop {
-        let wanted = removals.borrow_and_update().clone();
-        remove(&*runtime, wanted, &mut refused).await;
+        let wanted = orders.borrow_and_update().clone();
+        for copy in wanted.stamps {
+            if let Err(error) = stamp(&*runtime, &copy).await {
+                tracing::warn!(%error, volume = copy.name, "cannot stamp a volume");
+            }
+        }
+        remove(&*runtime, wanted.removals, &mut refused).await;
         let mut wait = INTERVAL;
         match runtime.volumes().await {
             Ok(found) => {
@@ -66,7 +79,7 @@ pub(super) async fn send_volumes(
         sleep(PAUSE).await;
         let has_ended = tokio::select! {
             event = events.next() => event.is_none(),
-            Ok(()) = removals.changed() => false,
+            Ok(()) = orders.changed() => false,
             () = sleep(wait) => false,
         };
         if has_ended {
@@ -74,6 +87,19 @@ pub(super) async fn send_volumes(
             events = runtime.volume_events().ready_chunks(1024);
         }
     }
+}
+
+async fn stamp(runtime: &dyn Runtime, wanted: &ReportedVolume) -> std::io::Result<()> {
+    let found = runtime
+        .volume(&wanted.name)
+        .await
+        .map_err(std::io::Error::other)?;
+    let found =
+        found.filter(|it| it.reported.identity == wanted.identity && it.reported != *wanted);
+    let Some((data, stamp)) = found.and_then(|it| it.directory).zip(wanted.stamp.clone()) else {
+        return Ok(());
+    };
+    tokio::task::spawn_blocking(move || write_stamp(&data, &stamp)).await?
 }
 
 /// Tries each request once. A later attempt could delete data when the user has long been told that it stays.

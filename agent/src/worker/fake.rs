@@ -41,6 +41,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
         home: None,
         node: Some(NodeId::from_random(1)),
         generic_names: Default::default(),
+        interruption: None,
         volume_identities: Default::default(),
         spec: TaskSpec {
             containers: vec![container],

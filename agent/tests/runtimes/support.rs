@@ -16,6 +16,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
         home: None,
         node: Some(NodeId::from_random(1)),
         generic_names: Default::default(),
+        interruption: None,
         volume_identities: Default::default(),
         spec: TaskSpec {
             containers: vec![container],

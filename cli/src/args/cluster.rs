@@ -13,7 +13,11 @@ pub(crate) enum ClusterCommand {
     /// Back up services, secrets, configs, networks and certificates, without stopping anything
     Backup(ClusterBackupArgs),
     /// Print the key that opens the cluster's backups
-    BackupKey,
+    BackupKey {
+        /// Replace the key, and print the new one; it also opens all earlier backups
+        #[arg(long)]
+        rotate: bool,
+    },
     /// List backups, or make a scheduled one now
     #[command(subcommand)]
     Backups(super::BackupsCommand),
@@ -44,12 +48,24 @@ pub(crate) struct ClusterUpdateArgs {
     /// Post a test message, and show the result
     #[arg(long, help_heading = "Notifications")]
     pub(crate) notify_test: bool,
+    /// Request this URL every minute while the cluster has a quorum; `-` reads it from standard input, `none` stops
+    #[arg(long, value_name = "URL", help_heading = "Notifications")]
+    pub(crate) notify_ping: Option<String>,
     /// Back up the cluster and its marked volumes to s3://BUCKET/PREFIX or a directory on the managers; none to stop
     #[arg(long, value_name = "DESTINATION", help_heading = "Scheduled backups")]
     pub(crate) backup_to: Option<String>,
     /// Time between two scheduled backups; 24h at first
     #[arg(long, value_name = "DURATION", value_parser = crate::values::duration, help_heading = "Scheduled backups")]
     pub(crate) backup_interval: Option<Duration>,
+    /// Time of day at which a scheduled backup begins; none for any time
+    #[arg(long, value_name = "HH:MM", help_heading = "Scheduled backups")]
+    pub(crate) backup_at: Option<String>,
+    /// Time zone of --backup-at, such as Europe/Berlin; UTC at first
+    #[arg(long, value_name = "ZONE", help_heading = "Scheduled backups")]
+    pub(crate) backup_timezone: Option<String>,
+    /// Rehearse the restore of each new backup of a volume, as `volume verify` does
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Scheduled backups")]
+    pub(crate) backup_verify: Option<bool>,
     /// Number of complete scheduled backups to keep; 7 at first
     #[arg(long, value_name = "N", help_heading = "Scheduled backups")]
     pub(crate) backup_keep: Option<u32>,

@@ -11,7 +11,7 @@ pub(crate) struct ClusterBackupArgs {
     /// File on this computer, or a prefix in a bucket that the manager can write to
     #[arg(value_name = "FILE|s3://BUCKET/PREFIX")]
     pub(crate) location: Location,
-    /// Also save the images that the cluster stores, in the directory FILE.images
+    /// Also save the images that the cluster stores, in the directory FILE.images; a bucket always gets those in use
     #[arg(long)]
     pub(crate) with_images: bool,
 }

@@ -53,6 +53,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("volume rm", "shop_data"),
     ("volume backup", "shop_data shop.backup"),
     ("volume restore", "--node host2 shop_data shop.backup"),
+    ("volume verify", "shop_data"),
     ("volume move", "shop_data host2"),
     ("image push", "shop:42"),
     ("image ls", ""),

@@ -84,7 +84,8 @@ pub(crate) use top::TopArgs;
 pub(crate) use update::{ServiceRollbackArgs, ServiceUpdateArgs};
 pub(crate) use volume::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
 pub(crate) use volume_data::{
-    StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
+    SavedVolume, StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
+    VolumeVerifyArgs,
 };
 pub(crate) use wait::WaitFlags;
 

@@ -5,14 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use prost::Message;
-use swarmlet_archive::sealed::{Header, Key, Kind, Reader, Writer};
+use swarmlet_archive::sealed::{Key, Reader, write_blob};
+use swarmlet_core::images::backups::blob_named;
 use swarmlet_core::model::{Digest, StoredImage};
 use swarmlet_proto::blobs::{self, Decoder, Offer, Source};
 use swarmlet_proto::bulk::{self, Link};
@@ -20,7 +21,8 @@ use swarmlet_proto::v1::blob_data_client::BlobDataClient;
 use swarmlet_proto::{clock, durable, v1};
 use tokio::task::spawn_blocking;
 
-use crate::client::{Client, call, read};
+use super::cluster_backup::POLL;
+use crate::client::{Client, call, read, repeat};
 use crate::output::{counted, print};
 use crate::waiting::Wait;
 
@@ -59,7 +61,9 @@ pub(crate) async fn save(file: &str, client: &Client) -> Result<()> {
     // One lost blob must not keep the other images out of the backup.
     let mut failure = None;
     for digest in &digests {
-        if let Err(error) = folder.download(*digest, client).await {
+        if let Err(error) = folder.download(*digest, client).await
+            && !list.dispensable_blobs.contains(&digest.to_string())
+        {
             let error = error.context(format!("cannot save blob {} in {shown}", digest.short()));
             failure = failure.or(Some(error));
         }
@@ -67,10 +71,16 @@ pub(crate) async fn save(file: &str, client: &Client) -> Result<()> {
     let written = folder.write(INDEX, &list.encode_to_vec()[..]);
     written.with_context(|| format!("cannot write to {shown}"))?;
     failure.map_or(Ok(()), Err)?;
-    for old in folder.blobs()?.iter().filter(|it| !digests.contains(*it)) {
+    for old in blobs_in(&folder.dir)?
+        .iter()
+        .filter(|it| !digests.contains(*it))
+    {
         fs::remove_file(folder.dir.join(old.hex()))?;
     }
-    let count = counted(list.images.len(), "image");
+    let saved = blobs_in(&folder.dir)?;
+    let mut whole = images(&list)?;
+    whole.retain(|image| image.content.blobs().all(|it| saved.contains(&it)));
+    let count = counted(whole.len(), "image");
     print(&format!("Backed up {count} to {shown}.\n"))?;
     Ok(())
 }
@@ -94,7 +104,7 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
     opened.with_context(|| damaged(INDEX))?;
     let saved = images(&v1::ImageList::decode(&index[..])?)?;
     let mut offers = Vec::new();
-    for digest in blobs::missing(&channel, &folder.blobs()?).await? {
+    for digest in blobs::missing(&channel, &blobs_in(&folder.dir)?).await? {
         let bytes = folder.length(digest).await;
         let advice = "remove this file to restore without it";
         let bytes =
@@ -120,6 +130,43 @@ pub(crate) async fn restore(file: &str, client: &Client) -> Result<()> {
     Ok(())
 }
 
+/// The digests of the blobs next to the file of a backup.
+pub(crate) fn saved(file: &str) -> Vec<String> {
+    let digests = blobs_in(&directory(file)).unwrap_or_default();
+    digests.iter().map(Digest::to_string).collect()
+}
+
+/// Waits until the leader has fetched the images of the services from a backup set.
+///
+/// # Errors
+/// All that are left have failed.
+pub(crate) async fn wait_for_return(client: &Client) -> Result<()> {
+    let list = async || call(client.images().list_images(v1::ListImagesRequest {})).await;
+    let _wait = Wait::open("the images, which also return if you interrupt this command");
+    loop {
+        let pending = repeat(&list).await?.returning;
+        if pending.is_empty() {
+            return Ok(());
+        }
+        let errors = pending.iter().map(|(name, why)| format!("{name}: {why}"));
+        ensure!(
+            pending.values().any(String::is_empty),
+            "the cluster is restored, but not all images; the leader keeps trying, and the tasks wait unless you \
+             push or deploy them again: {}",
+            errors.collect::<Vec<_>>().join("; ")
+        );
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn blobs_in(dir: &Path) -> io::Result<Vec<Digest>> {
+    let mut digests = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        digests.extend(blob_named(&entry?.file_name().to_string_lossy()));
+    }
+    Ok(digests)
+}
+
 fn images(list: &v1::ImageList) -> Result<Vec<StoredImage>> {
     let mut images = Vec::new();
     for image in list.images.iter().filter_map(|listed| listed.image.clone()) {
@@ -139,15 +186,6 @@ impl Folder {
             dir: directory(file),
             key: Arc::new(key.parse::<Key>()?),
         })
-    }
-
-    fn blobs(&self) -> io::Result<Vec<Digest>> {
-        let mut digests = Vec::new();
-        for entry in fs::read_dir(&self.dir)? {
-            let name = format!("sha256:{}", entry?.file_name().to_string_lossy());
-            digests.extend(name.parse::<Digest>());
-        }
-        Ok(digests)
     }
 
     fn read(&self, name: &str) -> io::Result<Reader<File>> {
@@ -198,17 +236,8 @@ impl Source for Folder {
     }
 }
 
-fn seal(mut content: impl Read, key: &Key, path: &Path) -> io::Result<()> {
-    let header = Header {
-        kind: Kind::Images,
-        cluster: String::new(),
-        name: String::new(),
-        time: SystemTime::UNIX_EPOCH + Duration::from_millis(clock::now().0),
-        labels: [].into(),
-    };
-    let mut writer = Writer::new(File::create(path)?, key, &header)?;
-    io::copy(&mut content, &mut writer)?;
-    let (mut file, _) = writer.finish()?;
-    file.flush()?;
+fn seal(content: impl Read, key: &Key, path: &Path) -> io::Result<()> {
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(clock::now().0);
+    let file = write_blob(content, None, key, time, File::create(path)?)?;
     file.sync_all()
 }

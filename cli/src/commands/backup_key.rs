@@ -1,10 +1,17 @@
 //! The key that opens the backups of a cluster.
 
-use anyhow::Result;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
 use swarmlet_proto::v1;
 
-use crate::client::{Client, call};
+use crate::client::{Client, call, call_within};
 use crate::output::print;
+use crate::waiting::Wait;
+
+/// Longer than a manager tries to reach a leader, and the leader to reach SSM.
+const USE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Prints the key.
 ///
@@ -14,6 +21,48 @@ pub(crate) async fn show(client: &Client) -> Result<()> {
     let request = v1::ShowBackupKeyRequest::default();
     let answer = call(client.backups().show_backup_key(request)).await?;
     Ok(print(&format!("{}\n", answer.key))?)
+}
+
+/// Prints a new key, and only then puts it to use. `manager/src/cluster_backup/rotation.rs` has the design.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn rotate(client: &Client) -> Result<()> {
+    let request = v1::ShowBackupKeyRequest {
+        only_first: false,
+        is_for_program: true,
+    };
+    let present = call(client.backups().show_backup_key(request)).await?.key;
+    let drawn = call(
+        client
+            .backups()
+            .draw_backup_key(v1::DrawBackupKeyRequest {}),
+    )
+    .await;
+    // After a refusal, too: the shell may already have emptied the user's only key file.
+    hand_over(drawn.as_ref().map_or(&present, |key| &key.text))
+        .context("cannot print the key, so it was not replaced")?;
+    let key = drawn.context("the key was not replaced")?;
+    let _wait = Wait::at_most(USE_DEADLINE, "the change of the backup key");
+    let used = call_within(USE_DEADLINE, client.backups().use_backup_key(key)).await;
+    used.context(
+        "the cluster has not confirmed the printed key, which also opens all earlier backups",
+    )?;
+    crate::message::lines(
+        "Replaced the backup key. Keep the new one outside the cluster: it opens all backups, earlier ones too.\n\
+         The old key still opens the earlier backups, with the secrets and the root key in them.",
+    );
+    Ok(())
+}
+
+/// Unlike [`print`], this fails if the reader of a pipe has ended.
+fn hand_over(key: &str) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    writeln!(stdout, "{key}")?;
+    stdout.flush()?;
+    // Terminals and pipes refuse this.
+    let _ = rustix::fs::fsync(&stdout);
+    Ok(())
 }
 
 /// Tells the user the key, unless a user has seen it before. Every command that writes or schedules backups ends with

@@ -55,6 +55,9 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
             .backup_interval
             .map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX)),
         keep: args.backup_keep,
+        at: args.backup_at.clone(),
+        timezone: args.backup_timezone.clone(),
+        verifies: args.backup_verify,
     };
     if request == v1::ConfigureBackupsRequest::default() {
         return Ok(());
@@ -78,6 +81,12 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
         shown_duration(schedule.interval),
         counted(schedule.keep as usize, "set"),
     );
+    if let Some(at) = &schedule.at {
+        eprintln!("Backups begin at {} ({}).", at.time, at.timezone);
+    }
+    if schedule.verifies {
+        eprintln!("The restore of each new backup of a volume is rehearsed.");
+    }
     if !answer.unmarked.is_empty() {
         eprintln!(
             "WARNING: these volumes are not backed up: {}. Add `x-backup: true` to a volume in its Compose file, or the \
@@ -92,6 +101,15 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
         );
     }
     backup_key::tell_once(client).await;
+    let wants_time = args.backup_timezone.is_some() || args.backup_at.iter().any(|it| it != "none");
+    if (wants_time && schedule.at.is_none())
+        || (args.backup_verify == Some(true) && !schedule.verifies)
+    {
+        bail!(
+            "the leader runs an earlier version, which ignores --backup-at, --backup-timezone and --backup-verify: upgrade \
+             all nodes, and repeat the command"
+        );
+    }
     Ok(())
 }
 

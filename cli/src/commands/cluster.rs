@@ -17,7 +17,12 @@ use crate::output::{Row, Style, list, print};
 pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> {
     match command {
         ClusterCommand::Backup(args) => return super::cluster_backup::backup(&args, client).await,
-        ClusterCommand::BackupKey => return super::backup_key::show(client).await,
+        ClusterCommand::BackupKey { rotate: false } => {
+            return super::backup_key::show(client).await;
+        }
+        ClusterCommand::BackupKey { rotate: true } => {
+            return super::backup_key::rotate(client).await;
+        }
         ClusterCommand::Backups(command) => return backup_schedule::run(command, client).await,
         _ => {}
     }
@@ -34,6 +39,10 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Spec": spec, "Backups": backups});
         return Ok(print(&format!("{shown:#}\n"))?);
     };
+    anyhow::ensure!(
+        args.notify.as_deref() != Some("-") || args.notify != args.notify_ping,
+        "--notify and --notify-ping cannot both read standard input: set them with two commands"
+    );
     backup_schedule::configure(&args, client).await?;
     let request = v1::UpdateClusterRequest {
         expected: 0,
@@ -50,6 +59,9 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
     }
     if let Some(url) = &args.notify {
         super::notify::set(url, client).await?;
+    }
+    if let Some(url) = &args.notify_ping {
+        super::notify::set_ping(url, client).await?;
     }
     if args.notify_test {
         super::notify::test(client).await?;

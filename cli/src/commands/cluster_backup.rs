@@ -22,8 +22,11 @@ pub(crate) const KEY_VARIABLE: &str = "SWARMLET_BACKUP_KEY";
 /// A state may have a hundred megabytes, and the connection may be slow.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(900);
 
+/// The first backup to a bucket has all layers.
+const BUCKET_DEADLINE: Duration = Duration::from_secs(6 * 3600);
+
 /// Interval between two questions about the volumes that return.
-const POLL: Duration = Duration::from_millis(500);
+pub(super) const POLL: Duration = Duration::from_millis(500);
 
 /// Backs up the cluster.
 ///
@@ -31,15 +34,12 @@ const POLL: Duration = Duration::from_millis(500);
 /// An error for the user. An earlier file of the same name is unchanged then.
 pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<()> {
     let mut request = v1::SaveClusterRequest::default();
+    let mut deadline = DEADLINE;
     if args.location.is_bucket() {
-        ensure!(
-            !args.with_images,
-            "--with-images cannot write to a bucket: name a file, and copy it with its directory of images"
-        );
-        request.location = args.location.to_string();
+        (request.location, deadline) = (args.location.to_string(), BUCKET_DEADLINE);
     }
-    let _wait = Wait::at_most(DEADLINE, "the backup of the cluster");
-    let answer = call_within(DEADLINE, client.backups().save_cluster(request)).await?;
+    let _wait = Wait::at_most(deadline, "the backup of the cluster");
+    let answer = call_within(deadline, client.backups().save_cluster(request)).await?;
     let place = match &args.location {
         Location::Path(path) => {
             write(Path::new(path), &answer.sealed)
@@ -59,7 +59,14 @@ pub(crate) async fn backup(args: &ClusterBackupArgs, client: &Client) -> Result<
         );
     }
     backup_key::tell_once(client).await;
-    if args.with_images {
+    for warning in &answer.warnings {
+        eprintln!("WARNING: {warning}");
+    }
+    if args.with_images && !answer.has_images {
+        ensure!(
+            !args.location.is_bucket(),
+            "this manager cannot write images to a bucket: upgrade it, or name a file"
+        );
         backup_images::save(place, client).await?;
     }
     Ok(())
@@ -116,6 +123,7 @@ pub(crate) fn request(args: &ClusterRestoreArgs) -> Result<v1::RestoreClusterReq
         }
         Location::Path(path) => {
             request.sealed = read(path).with_context(|| format!("cannot read {path}"))?;
+            request.sent_blobs = backup_images::saved(path);
         }
     }
     Ok(request)
@@ -174,8 +182,9 @@ pub(crate) async fn restore(
             host.worker_token,
             host.address
         ))?,
-        None if answer.changes.is_empty() => {
-            print(&format!("The cluster already matches {backup}.\n"))?;
+        None if answer.replaced.is_empty() => {
+            let images = listed(&answer);
+            print(&format!("The cluster already matches {backup}.\n{images}"))?;
         }
         None => print(&format!(
             "Restored {backup}:\n{}`swarmlet service ls` shows the progress of the services. The replaced \
@@ -188,6 +197,7 @@ pub(crate) async fn restore(
         let sent = backup_images::restore(&file, client).await;
         sent.context("the cluster is restored, but not its images; repeat the command")?;
     }
+    backup_images::wait_for_return(client).await?;
     wait_for_volumes(answer.volumes, client).await
 }
 

@@ -36,6 +36,7 @@ pub(super) async fn state(client: &Client) -> Result<State, ClientError> {
     let operations = answer
         .operations
         .into_iter()
+        .chain(answer.loads)
         .map(read)
         .collect::<Result<_, _>>()?;
     let nodes = client.nodes_by_id().await?.into_values().collect();
@@ -45,6 +46,33 @@ pub(super) async fn state(client: &Client) -> Result<State, ClientError> {
         .with_volumes(records)
         .with_node_volumes(lists)
         .with_operations(operations))
+}
+
+/// How to restore a volume; `None` if it has no backup, or the manager does not say.
+pub(super) async fn backup_advice(name: &str, client: &Client) -> Option<String> {
+    let name = Some(name.to_owned());
+    let answer = call(
+        client
+            .control()
+            .list_volumes(v1::ListVolumesRequest { name }),
+    )
+    .await;
+    answer.ok()?.backup_advice
+}
+
+/// Names the volumes whose data has left the cluster with a removed node. The removal has succeeded in any case.
+pub(super) async fn tell_lost(node: &Node, client: &Client) {
+    let volumes = client.volumes(None).await.unwrap_or_default();
+    for volume in volumes
+        .iter()
+        .filter(|it| it.node == node.id && !it.is_per_node)
+    {
+        let (name, host) = (&volume.name, &node.description.hostname);
+        let advice = backup_advice(name, client).await.unwrap_or_else(|| {
+            format!("if you have a backup, run `swarmlet volume restore {name} FILE`")
+        });
+        eprintln!("warning: volume {name} was on {host}: {advice}; or join that host again");
+    }
 }
 
 fn request(name: &str, node: &str) -> v1::VolumeCopyRequest {

@@ -241,10 +241,15 @@ async fn rm(args: &NodeRmArgs, client: &Client) -> Result<()> {
                 id: node.id.to_string(),
                 force: args.force,
             };
-            call(client.control().remove_node(request)).await
+            call(client.control().remove_node(request))
+                .await
+                .map(|_| node)
         };
         match removed.await {
-            Ok(_) => print(&format!("{name}\n"))?,
+            Ok(node) => {
+                print(&format!("{name}\n"))?;
+                copies::tell_lost(&node, client).await;
+            }
             Err(error) => failures.note(&error),
         }
     }

@@ -1,4 +1,4 @@
-//! `cluster update --notify` and `--notify-test`. No output contains the URL.
+//! `cluster update --notify`, `--notify-ping` and `--notify-test`. No output contains the URL.
 
 use std::io::{Read, stdin};
 
@@ -16,6 +16,38 @@ const MAX_INPUT_BYTES: u64 = 8192;
 /// # Errors
 /// An error for the user.
 pub(super) async fn set(given: &str, client: &Client) -> Result<()> {
+    let request = request(given)?;
+    let status =
+        repeat(async || call(client.notifications().set_notify_url(request.clone())).await).await?;
+    Ok(print(match status.is_on {
+        true => "Notifications are on.\n",
+        false => "Notifications are off.\n",
+    })?)
+}
+
+/// Sets the URL of pings, or turns them off.
+///
+/// # Errors
+/// The URL is invalid, or its receiver does not accept a ping.
+pub(super) async fn set_ping(given: &str, client: &Client) -> Result<()> {
+    let request = request(given)?;
+    repeat(async || call(client.notifications().set_ping_url(request.clone())).await).await?;
+    Ok(print(match request.url {
+        Some(_) => "The receiver accepted a ping. The leader sends one every minute.\n",
+        None => "Pings are off.\n",
+    })?)
+}
+
+/// Lets the leader post a test message.
+///
+/// # Errors
+/// The receiver did not accept it.
+pub(super) async fn test(client: &Client) -> Result<()> {
+    call(client.notifications().test_notifier(v1::NotifierRequest {})).await?;
+    Ok(print("The receiver accepted the test message.\n")?)
+}
+
+fn request(given: &str) -> Result<v1::SetNotifyUrlRequest> {
     let url = match given {
         "none" => None,
         "-" => {
@@ -29,20 +61,5 @@ pub(super) async fn set(given: &str, client: &Client) -> Result<()> {
     let url = url.map(|url| v1::FileContent {
         data: url.into_bytes(),
     });
-    let request = v1::SetNotifyUrlRequest { url };
-    let status =
-        repeat(async || call(client.notifications().set_notify_url(request.clone())).await).await?;
-    Ok(print(match status.is_on {
-        true => "Notifications are on.\n",
-        false => "Notifications are off.\n",
-    })?)
-}
-
-/// Lets the leader post a test message.
-///
-/// # Errors
-/// The receiver did not accept it.
-pub(super) async fn test(client: &Client) -> Result<()> {
-    call(client.notifications().test_notifier(v1::NotifierRequest {})).await?;
-    Ok(print("The receiver accepted the test message.\n")?)
+    Ok(v1::SetNotifyUrlRequest { url })
 }

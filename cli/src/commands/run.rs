@@ -69,8 +69,17 @@ pub(crate) async fn run(args: RunArgs, client: &Client) -> Result<ExitCode> {
         Ok(session) => session.converse(wiring).await,
         Err(error) => Err(error),
     };
+    let stopped = job.stop_reason().await.filter(|_| ended.is_ok());
     job.remove().await;
-    ended
+    let (Some(reason), Ok(code)) = (stopped, &ended) else {
+        return ended;
+    };
+    eprintln!("Task {} was {reason}.", job.name);
+    // A command that handles its stop signal may exit with 0.
+    Ok(match *code == ExitCode::SUCCESS {
+        true => ExitCode::FAILURE,
+        false => *code,
+    })
 }
 
 fn command(args: &RunArgs) -> Result<OneOffCommand> {
@@ -169,6 +178,31 @@ impl Job<'_> {
             self.told.clone_from(&self.obstacle);
         }
         Ok(Some(task))
+    }
+
+    /// Why the cluster has stopped the command; `None` if it has ended by itself, or the managers cannot tell.
+    async fn stop_reason(&self) -> Option<String> {
+        let (node, end) = (self.node.as_ref()?, Instant::now() + END_WAIT);
+        loop {
+            let tasks = self.client.tasks("", node.as_str()).await.ok()?;
+            let own = tasks
+                .into_iter()
+                .filter(|it| it.service.as_str() == self.id);
+            let task = own.min_by_key(|task| task.created_at)?;
+            if task.desired_of_node() <= TaskState::Running {
+                return None;
+            }
+            match task.status.state {
+                TaskState::Complete => return None,
+                TaskState::Failed => return task.interruption,
+                // Only the node knows whether the command was faster than the signal.
+                _ if task.is_live() && Instant::now() < end => sleep(LOOK).await,
+                _ => {
+                    let other = "stopped before its end, because its service was removed or it had to leave its node";
+                    return Some(task.interruption.unwrap_or_else(|| other.to_owned()));
+                }
+            }
+        }
     }
 
     /// Removes the job, and waits for the end of its task: the next command of a script may need its volumes.

@@ -1,6 +1,7 @@
 //! `volume ls/inspect/rm`.
 
 use anyhow::Result;
+use swarmlet_core::model::Volume;
 use swarmlet_proto::v1;
 
 use super::{Failures, check_filters, copies, passes, print_inspected};
@@ -69,6 +70,7 @@ async fn users(client: &Client) -> Result<VolumeUsers> {
         services: client.services().await?,
         tasks: client.tasks("", "").await?,
         state: copies::state(client).await?,
+        now: swarmlet_proto::clock::now(),
     })
 }
 
@@ -94,6 +96,7 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
         .volumes(Some(name.to_owned()))
         .await
         .unwrap_or_default();
+    let backup = copies::backup_advice(name, client).await;
     let request = v1::RemoveVolumeRequest {
         name: name.to_owned(),
     };
@@ -101,12 +104,17 @@ async fn give_up(name: &str, client: &Client) -> Result<()> {
         .await?
         .hostname;
     eprintln!("The next task with volume {name} starts with an empty volume.");
+    if let Some(backup) = backup {
+        eprintln!("To get the data back, {backup}.");
+    }
     if !holders.is_empty() {
         eprintln!(
             "The old data is still on {holders}: `swarmlet volume use {name} NODE` uses it again, and `swarmlet volume \
              rm --node NODE {name}` deletes it."
         );
-        let latest = records.iter().find(|one| !one.is_per_node);
+        let latest = records
+            .iter()
+            .find(|one| !one.is_per_node && one.identity.as_deref() != Some(Volume::LOST));
         if let Some(latest) = latest.filter(|one| one.hostname != holders) {
             eprintln!(
                 "Tasks last used the copy on {}. The others are outdated.",

@@ -1,33 +1,32 @@
-//! `volume backup/restore/move`. Files are read and written on this computer, and buckets by the manager.
+//! `volume backup/restore/verify/move`. Files are read and written on this computer, and buckets by the manager.
 
-use std::io::{self, IsTerminal};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
-use swarmlet_core::model::Location;
+use swarmlet_core::model::{LastBackup, Location};
 use swarmlet_core::verdict::Aim;
-use swarmlet_proto::bulk::{self, Inlet, Link, Outlet, Part};
+use swarmlet_proto::bulk::{self, Inlet, Link, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
 use swarmlet_proto::{durable, v1};
 use tokio::fs::{self, File, OpenOptions};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
-use super::backup_key;
-use crate::args::{
-    StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs, VolumeRestoreArgs,
-};
+use super::{backup_key, volume_restore};
+use crate::args::{StopFlags, VolumeBackupArgs, VolumeDataCommand, VolumeMoveArgs};
 use crate::client::{Client, call};
 use crate::output::print;
 use crate::progress::{self, Awaited};
 use crate::waiting::Wait;
 
 /// How a call has ended, if not with an error.
-enum Ended {
+pub(super) enum Ended {
     Done(v1::VolumeDone),
-    /// Nothing has changed, because this would be replaced.
-    Question(String),
+    /// Nothing has changed, because this would be replaced. The name of the set follows, if one was chosen.
+    Question(String, Option<String>),
+    /// Nothing has changed, because each of these sets could be meant.
+    Choices(BTreeMap<String, String>),
 }
 
 /// Runs a command on the data of a volume.
@@ -50,16 +49,22 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
             (done.with_context(failed)?, &args.stop)
         }
         VolumeDataCommand::Restore(args) => {
-            let attempt = async |replace| restore(args, replace, client).await;
-            let failed = || format!("cannot restore volume {}", args.volume);
-            let done = confirmed(args.yes, attempt).await;
+            let failed = || format!("cannot restore volume {}", args.saved.volume);
+            let done = volume_restore::restore(args, client).await;
             (done.with_context(failed)?, &args.stop)
         }
+        VolumeDataCommand::Verify(args) => {
+            let failed = || format!("cannot verify the backup of volume {}", args.saved.volume);
+            return report(
+                &volume_restore::verify(args, client)
+                    .await
+                    .with_context(failed)?,
+            );
+        }
         VolumeDataCommand::Move(args) => {
-            let attempt = async |replace| relocate(args, replace, client).await;
             let failed = || format!("cannot move volume {}", args.volume);
             let done = tokio::select! {
-                done = confirmed(args.yes, attempt) => done,
+                done = relocate(args, client) => done,
                 Ok(()) = tokio::signal::ctrl_c() => {
                     eprintln!("A move that has begun continues: `swarmlet volume ls` shows where the volume is.");
                     // A question may be waiting for standard input, which would block the end of the program.
@@ -69,12 +74,20 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
             (done.with_context(failed)?, &args.stop)
         }
     };
-    print(&format!("{}\n", done.summary))?;
+    report(&done)?;
     if matches!(command, VolumeDataCommand::Backup(_)) {
         print(&format!("The backup is {}\n", done.location))?;
         backup_key::tell_once(client).await;
     }
     wait(&done.services, flags, client).await
+}
+
+fn report(done: &v1::VolumeDone) -> Result<()> {
+    print(&format!("{}\n", done.summary))?;
+    for warning in &done.warnings {
+        eprintln!("WARNING: {warning}");
+    }
+    Ok(())
 }
 
 async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDone> {
@@ -91,102 +104,62 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
         name: args.volume.clone(),
         location: bucket(&args.location),
         dump: args.dump.clone(),
+        load: args.load.clone(),
         max_stop_ms: args.stop.max_stop_ms(),
+        max_wait_ms: args.stop.max_wait_ms(),
     };
     output.send(&request).await?;
     let mut link = Link::new(output, call(client.volume_data().back_up(frames)).await?);
-    let Ended::Done(mut done) = follow(&mut link.input, file.as_mut(), &args.stop).await? else {
+    let Ended::Done(mut done) = follow(&mut link.input, file.as_mut(), args.stop.quiet).await?
+    else {
         bail!("the manager has asked a question instead");
     };
     if let Some(file) = file {
         done.location = args.location.to_string();
         let finished = file.finish().await;
-        finished.with_context(|| format!("cannot write {}", args.location))?;
+        done.warnings
+            .extend(finished.with_context(|| format!("cannot write {}", args.location))?);
     }
     Ok(done)
 }
 
-async fn restore(args: &VolumeRestoreArgs, replace: bool, client: &Client) -> Result<Ended> {
-    let key = args.key_file.as_ref().map(|path| {
-        let key = crate::small_file::text(path);
-        key.with_context(|| format!("cannot read the key from {}", path.display()))
-    });
-    let request = v1::RestoreVolumeRequest {
-        name: args.volume.clone(),
-        location: bucket(&args.location),
-        node: args.node.clone(),
-        load: args.load.clone(),
-        key: key.transpose()?,
-        replace,
-        max_stop_ms: args.stop.max_stop_ms(),
-    };
-    let unreadable = || format!("cannot read {}", args.location);
-    let (source, can_repeat) = match &args.location {
-        Location::Path(path) => {
-            let (source, is_file) = open(path).await.with_context(unreadable)?;
-            (Some(source), is_file)
-        }
-        Location::Bucket { .. } => (None, true),
-    };
-    let (output, frames) = bulk::outlet();
-    output.send(&request).await?;
-    let answer = call(client.volume_data().restore(frames)).await?;
-    let Link { output, mut input } = Link::new(output, answer);
-    let sent = async {
-        match source {
-            Some(source) => upload(source, &output).await,
-            None => Ok(()),
-        }
-    };
-    let ended = tokio::select! {
-        ended = follow(&mut input, None, &args.stop) => ended?,
-        Err(error) = sent => return Err(error).with_context(unreadable),
-    };
-    match ended {
-        // What is left in a pipe may look like a complete archive.
-        Ended::Question(question) if !can_repeat => {
-            bail!("{question} Repeat the command with --yes to confirm")
-        }
-        ended => Ok(ended),
-    }
-}
-
-async fn relocate(args: &VolumeMoveArgs, replace: bool, client: &Client) -> Result<Ended> {
-    let (output, frames) = bulk::outlet();
-    let request = v1::MoveVolumeRequest {
+async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDone> {
+    let mut request = v1::MoveVolumeRequest {
         name: args.volume.clone(),
         node: args.node.clone(),
-        replace,
+        replace: args.yes,
         max_stop_ms: args.stop.max_stop_ms(),
+        max_wait_ms: args.stop.max_wait_ms(),
     };
-    output.send(&request).await?;
-    let mut link = Link::new(output, call(client.volume_data().relocate(frames)).await?);
-    follow(&mut link.input, None, &args.stop).await
-}
-
-/// Makes a call, and again with the permission to replace data if it asks for that and the user agrees.
-async fn confirmed(
-    mut replace: bool,
-    attempt: impl AsyncFn(bool) -> Result<Ended>,
-) -> Result<v1::VolumeDone> {
     loop {
-        let question = match attempt(replace).await? {
+        let (output, frames) = bulk::outlet();
+        output.send(&request).await?;
+        let mut link = Link::new(output, call(client.volume_data().relocate(frames)).await?);
+        match follow(&mut link.input, None, args.stop.quiet).await? {
             Ended::Done(done) => return Ok(done),
-            Ended::Question(question) => question,
-        };
-        eprintln!("{question}");
-        // The connection must answer pings meanwhile.
-        replace = tokio::task::spawn_blocking(crate::terminal::confirmed).await??;
-        ensure!(replace, "not confirmed; nothing has changed");
+            Ended::Question(question, _) => confirm(&question).await?,
+            Ended::Choices(_) => bail!("the manager has asked for a backup instead"),
+        }
+        request.replace = true;
     }
+}
+
+/// Fails unless the user agrees.
+pub(super) async fn confirm(question: &str) -> Result<()> {
+    eprintln!("{question}");
+    // The connection must answer pings meanwhile.
+    let agrees = tokio::task::spawn_blocking(crate::terminal::confirmed).await??;
+    ensure!(agrees, "not confirmed; nothing has changed");
+    Ok(())
 }
 
 /// Prints notes, and writes a body into the file, until the call has a result.
-async fn follow(
+pub(super) async fn follow(
     input: &mut Inlet,
     mut file: Option<&mut NewFile>,
-    flags: &StopFlags,
+    quiet: bool,
 ) -> Result<Ended> {
+    let mut set = None;
     let wait = Wait::open("the data of the volume");
     loop {
         let part = input.part().await.map_err(|error| match bulk::is_broken(&error) {
@@ -198,11 +171,13 @@ async fn follow(
         });
         match (part?, &mut file) {
             (Part::Message(bytes), _) => match v1::VolumeProgress::decode(bytes)?.kind {
-                Some(Kind::Note(note)) if !flags.quiet => {
+                Some(Kind::Note(note)) if !quiet => {
                     eprintln!("{note}");
                     wait.is_for(format!("the data of the volume; last step: {note}"));
                 }
-                Some(Kind::Question(question)) => return Ok(Ended::Question(question)),
+                Some(Kind::Question(question)) => return Ok(Ended::Question(question, set)),
+                Some(Kind::Choices(choices)) => return Ok(Ended::Choices(choices.sets)),
+                Some(Kind::Set(name)) => set = Some(name),
                 Some(Kind::Done(done)) => return Ok(Ended::Done(done)),
                 Some(Kind::Note(_)) | None => {}
             },
@@ -212,38 +187,6 @@ async fn follow(
             }
             (Part::End, Some(new)) => new.is_complete = true,
             (Part::Data(_) | Part::End, None) => bail!("the manager has sent unexpected data"),
-        }
-    }
-}
-
-type Source = Pin<Box<dyn AsyncRead>>;
-
-/// Also returns whether opening it again gives the same bytes.
-async fn open(path: &str) -> Result<(Source, bool)> {
-    if path == "-" {
-        ensure!(!io::stdin().is_terminal(), "standard input is a terminal");
-        return Ok((Box::pin(tokio::io::stdin()), false));
-    }
-    let file = File::open(path).await?;
-    let found = file.metadata().await?;
-    ensure!(
-        !found.is_dir(),
-        "it is a directory: name a backup, or pack the files with `tar -C {path} -cf FILE .`"
-    );
-    Ok((Box::pin(file), found.is_file()))
-}
-
-/// Fails only if the source does. If the manager takes no more, it says why.
-async fn upload(mut source: Source, to: &Outlet) -> io::Result<()> {
-    let mut body = to.body();
-    loop {
-        let mut data = Vec::with_capacity(256 << 10);
-        if source.read_buf(&mut data).await? == 0 {
-            let _refused = body.finish().await;
-            return Ok(());
-        }
-        if body.send(data.into()).await.is_err() {
-            return Ok(());
         }
     }
 }
@@ -265,12 +208,12 @@ async fn wait(names: &[String], flags: &StopFlags, client: &Client) -> Result<()
     Ok(())
 }
 
-fn bucket(location: &Location) -> Option<String> {
+pub(super) fn bucket(location: &Location) -> Option<String> {
     location.is_bucket().then(|| location.to_string())
 }
 
 /// A file that gets its name only when it is complete and on the disk. Dropping it before removes it.
-struct NewFile {
+pub(super) struct NewFile {
     file: File,
     partial: PathBuf,
     path: PathBuf,
@@ -299,12 +242,27 @@ impl NewFile {
         })
     }
 
-    async fn finish(mut self) -> Result<()> {
+    /// Returns a warning if it has kept the file that it replaces, because that is much larger.
+    async fn finish(mut self) -> Result<Option<String>> {
         ensure!(self.is_complete, "the manager has not sent all of it");
         // Only the flush reports the error of the last write.
         self.file.flush().await?;
         self.file.sync_all().await?;
-        Ok(durable::publish(&self.partial, &self.path)?)
+        let (bytes, mut warning) = (self.file.metadata().await?.len(), None);
+        let earlier = fs::metadata(&self.path).await;
+        if earlier.is_ok_and(|it| LastBackup::has_shrunk(it.len(), bytes)) {
+            let mut kept = self.path.with_added_extension("before");
+            while kept.exists() {
+                kept.add_extension("before");
+            }
+            fs::rename(&self.path, &kept).await?;
+            let kept = kept.display();
+            warning = Some(format!(
+                "the earlier file has more than twice the size, and is kept as {kept}"
+            ));
+        }
+        durable::publish(&self.partial, &self.path)?;
+        Ok(warning)
     }
 }
 

@@ -7,7 +7,6 @@
 //! Text from outside is escaped at the end of its way: a cell by [`columns`], a line of `inspect --pretty` by [`line`],
 //! and a message by [`crate::message`]. [`print`] escapes the rest, but cannot know which newlines are meant.
 
-mod ago;
 mod backup_set;
 mod balancer;
 mod certificate;
@@ -39,7 +38,6 @@ use swarmlet_core::model::{ImageReference, printable, printable_lines};
 
 use crate::args::{Format, ListFlags};
 
-pub(crate) use ago::ago;
 pub(crate) use backup_set::BackupRow;
 #[cfg(target_os = "linux")]
 pub(crate) use balancer::kernel_listener;
@@ -59,6 +57,7 @@ pub(crate) use plan::PlanRow;
 pub(crate) use route::route_rows;
 pub(crate) use service::{autoscaling, pretty_service, service_list, service_rows};
 pub(crate) use stack::{DeploymentRow, StackRow};
+pub(crate) use swarmlet_core::moment::ago;
 pub(crate) use task::{IdLength, long_errors, tasks_by_slot};
 pub(crate) use volume::{ShownVolume, VolumeUsers};
 pub(crate) use volume_copy::volume_copies;

@@ -118,6 +118,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
         home: None,
         node: None,
         generic_names: BTreeMap::new(),
+        interruption: None,
         volume_identities: BTreeMap::new(),
         spec: service.spec.task.clone(),
         ports: service.spec.ports.clone(),

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 use swarmlet_core::model::{
-    Availability, Node, NodeId, NodeState, OperationKind, Service, Task, Volume,
+    Availability, Node, NodeId, NodeState, OperationKind, Service, Task, Timestamp, Volume,
 };
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, is_recorded, presence};
 
-use super::Row;
+use super::{Row, ago, bytes};
 
 /// The objects that say who uses a volume, and whether its node is there.
 pub(crate) struct VolumeUsers {
@@ -18,6 +19,7 @@ pub(crate) struct VolumeUsers {
     pub(crate) tasks: Vec<Task>,
     /// The nodes, the records of volumes, and the volumes that nodes have reported.
     pub(crate) state: State,
+    pub(crate) now: Timestamp,
 }
 
 /// A volume with its users.
@@ -34,6 +36,8 @@ pub(crate) struct ShownVolume {
     tasks: BTreeSet<String>,
     /// Host names of the nodes with a volume of this name that tasks do not use.
     other_copies: BTreeSet<String>,
+    /// `None` if the cluster knows no backup of this data.
+    last_backup_age_seconds: Option<u64>,
 }
 
 impl VolumeUsers {
@@ -65,12 +69,19 @@ impl VolumeUsers {
             (Some(OperationKind::Backup), _) => "backing up",
             (Some(OperationKind::Restore), _) => "restoring",
             (Some(OperationKind::Move), _) => "moving",
+            (Some(OperationKind::Load), _) => "loading",
+            (Some(OperationKind::Verify), _) => "verifying",
+            (None, _) if swarmlet_core::volumes::newer_host(&self.state, &volume).is_some() => {
+                "in doubt"
+            }
             (None, Presence::Missing) => "missing",
             (None, Presence::Replaced) if is_doubted => "in doubt",
             (None, Presence::Replaced) => "replaced",
             (None, Presence::Unknown | Presence::Present) => state(node, tasks.is_empty()),
         };
+        let backup = volume.last_backup.as_ref();
         ShownVolume {
+            last_backup_age_seconds: backup.map(|it| self.now.since(it.at).as_secs()),
             state: word.to_owned(),
             other_copies,
             services: services.chain(of_tasks).collect(),
@@ -96,6 +107,11 @@ impl ShownVolume {
         &self.volume.name
     }
 
+    fn backup_age(&self) -> String {
+        let age = self.last_backup_age_seconds.map(Duration::from_secs);
+        age.map(|age| ago(age) + " ago").unwrap_or_default()
+    }
+
     /// Whether the data is on the node with this host name or identifier.
     pub(crate) fn is_on(&self, node: &str) -> bool {
         self.volume.hostname == node || self.volume.node.as_str() == node
@@ -103,7 +119,14 @@ impl ShownVolume {
 }
 
 impl Row for ShownVolume {
-    const HEADERS: &'static [&'static str] = &["NAME", "NODE", "SERVICES", "STATE", "OTHER COPIES"];
+    const HEADERS: &'static [&'static str] = &[
+        "NAME",
+        "NODE",
+        "SERVICES",
+        "STATE",
+        "OTHER COPIES",
+        "LAST BACKUP",
+    ];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -112,6 +135,7 @@ impl Row for ShownVolume {
             joined(&self.services),
             self.state.clone(),
             joined(&self.other_copies),
+            self.backup_age(),
         ]
     }
 
@@ -131,6 +155,14 @@ impl fmt::Display for ShownVolume {
             true => "none".to_owned(),
             false => joined(names),
         };
+        let backup = self.volume.last_backup.as_ref().map(|it| {
+            let place = if it.location.is_empty() {
+                "a file"
+            } else {
+                &it.location
+            };
+            format!("{}, {} in {place}", self.backup_age(), bytes(it.bytes))
+        });
         let lines = [
             format!("Name:      {}", self.volume.name),
             format!("Node:      {}", self.volume.hostname),
@@ -139,6 +171,7 @@ impl fmt::Display for ShownVolume {
             format!("Services:  {}", or_none(&self.services)),
             format!("Tasks:     {}", or_none(&self.tasks)),
             format!("Also on:   {}", or_none(&self.other_copies)),
+            format!("Backup:    {}", backup.as_deref().unwrap_or("none known")),
         ];
         lines
             .iter()
@@ -149,7 +182,8 @@ impl fmt::Display for ShownVolume {
 #[cfg(test)]
 mod tests {
     use swarmlet_core::model::{
-        Mount, MountKind, MountOptions, Operation, OperationId, Role, TaskState, Timestamp, Version,
+        LastBackup, Mount, MountKind, MountOptions, Operation, OperationId, Role, TaskState,
+        Version,
     };
     use swarmlet_core::operations::Plan;
 
@@ -177,6 +211,7 @@ mod tests {
         VolumeUsers {
             services: vec![db, dump, service(3, "web", 2)],
             tasks: vec![running],
+            now: Timestamp(7_201_000),
             state: State::restore(
                 Version(7),
                 None,
@@ -196,6 +231,8 @@ mod tests {
             node: NodeId::from_random(node_number << 100),
             hostname: "old-name".to_owned(),
             is_per_node: false,
+            data_since: None,
+            last_backup: None,
             identity: None,
         }
     }
@@ -207,7 +244,7 @@ mod tests {
         let rows = rows.map(|(name, node)| users.shown(volume(name, node)));
         assert_eq!(
             list(&rows, Style::Table).unwrap(),
-            "NAME   NODE       SERVICES   STATE          OTHER COPIES\n\
+            "NAME   NODE       SERVICES   STATE          OTHER COPIES   LAST BACKUP\n\
              data   host1      db, dump   in use\n\
              logs   host1                 unused\n\
              lost   old-name              node removed\n"
@@ -216,7 +253,7 @@ mod tests {
         assert_eq!(
             rows[0].to_string(),
             "Name:      data\nNode:      host1\nCreated:   1970-01-01T00:00:00.000Z\nState:     in use\n\
-             Services:  db, dump\nTasks:     db.1\nAlso on:   none\n"
+             Services:  db, dump\nTasks:     db.1\nAlso on:   none\nBackup:    none known\n"
         );
     }
 
@@ -234,6 +271,24 @@ mod tests {
         users.state = users.state.with_operations(vec![operation]);
         assert_eq!(users.shown(volume("data", 1)).state, "moving");
         assert_eq!(users.shown(volume("logs", 1)).state, "unused");
+    }
+
+    #[test]
+    fn the_age_of_the_last_backup_is_shown() {
+        let mut data = volume("data", 1);
+        data.last_backup = Some(LastBackup {
+            at: Timestamp(1000),
+            location: "s3://shop/data.backup".to_owned(),
+            bytes: 20,
+            ..LastBackup::default()
+        });
+        let shown = users(|_| {}).shown(data);
+        assert_eq!(shown.cells()[5], "2 hours ago");
+        let line = "Backup:    2 hours ago, 20 B in s3://shop/data.backup\n";
+        assert!(shown.to_string().ends_with(line), "{shown}");
+        let json = serde_json::to_value(&shown).unwrap();
+        assert_eq!(json["LastBackupAgeSeconds"], 7200);
+        assert_eq!(json["LastBackup"]["Bytes"], 20);
     }
 
     #[test]

@@ -9,12 +9,12 @@ use crate::cluster::{Cluster, Output, free_port, wait_until};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_swarmlet");
 
-fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
 /// The sorted names that `KIND ls` shows.
-fn names(cluster: &Cluster, node: usize, kind: &str) -> Vec<String> {
+pub(crate) fn names(cluster: &Cluster, node: usize, kind: &str) -> Vec<String> {
     let listed = cluster.ok(node, &[kind, "ls", "--format=json"]).stdout;
     let name = |line| {
         let row: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -197,7 +197,7 @@ fn bad_files_and_keys_are_refused_before_anything_changes() {
 }
 
 /// Ends the daemon, the balancer and the tasks of a node, and removes its files.
-fn destroy(cluster: &Cluster, node: usize) {
+pub(crate) fn destroy(cluster: &Cluster, node: usize) {
     cluster.kill_daemon(node);
     wait_until("the node's processes are gone", || {
         let left = cluster.processes(node);

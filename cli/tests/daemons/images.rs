@@ -59,8 +59,39 @@ impl Read for Failure {
     }
 }
 
-fn holds(condition: bool, otherwise: impl std::fmt::Debug) -> Result<(), String> {
+pub(crate) fn holds(condition: bool, otherwise: impl std::fmt::Debug) -> Result<(), String> {
     condition.then_some(()).ok_or(format!("{otherwise:?}"))
+}
+
+/// Pushes `shop:VERSION`. Returns the file names of its config, and of the layer of all versions, which needs two parts in a
+/// bucket.
+pub(crate) fn push(cluster: &Cluster, node: usize, version: u8) -> [String; 2] {
+    let parts = [Content::noise(version, 500), Content::noise(0, 9 * MIB)];
+    Runtime::new().unwrap().block_on(async {
+        let channel = unix_channel(&cluster.socket(node));
+        for part in &parts {
+            let (digest, bytes) = (part.digest(), part.bytes.len() as u64);
+            let (offers, source) = ([Offer { digest, bytes }], Arc::new(part.clone()));
+            blobs::send(&channel, &offers, source, |_| {})
+                .await
+                .unwrap();
+        }
+        let (name, content) = (format!("shop:{version}"), image(&parts[0], &parts[1]));
+        blobs::register(&channel, &name, &content, None)
+            .await
+            .unwrap();
+    });
+    parts.map(|part| part.digest().hex())
+}
+
+fn image(config: &Content, layer: &Content) -> ImageContent {
+    let (os, arch) = ("linux".to_owned(), "amd64".to_owned());
+    let variants = vec![ImageVariant {
+        platform: Platform { os, arch },
+        config: config.digest(),
+        layers: vec![layer.digest()],
+    }];
+    ImageContent { variants }
 }
 
 /// Two managers and two workers, and a connection to the manager that follows.
@@ -101,13 +132,7 @@ impl Store {
     }
 
     fn register(&self, name: &str, config: &Content, layer: &Content) -> Result<String, PushError> {
-        let (os, arch) = ("linux".to_owned(), "amd64".to_owned());
-        let variants = vec![ImageVariant {
-            platform: Platform { os, arch },
-            config: config.digest(),
-            layers: vec![layer.digest()],
-        }];
-        let content = ImageContent { variants };
+        let content = image(config, layer);
         let registered = blobs::register(&self.channel, name, &content, None);
         Ok(self.runtime.block_on(registered)?.reference)
     }

@@ -4,6 +4,7 @@
 // Helpers of tests are no tests by clippy's rules; a panic here is a failed test all the same.
 #![allow(clippy::unwrap_used)]
 
+mod backup_key;
 mod backups;
 mod balancer;
 mod checks;
@@ -16,6 +17,7 @@ mod forced;
 mod habits;
 mod handover;
 mod https;
+mod image_backups;
 mod images;
 mod interfaces;
 mod logs;

@@ -11,11 +11,19 @@ use crate::cluster::{Cluster, free_port, wait_until};
 
 const SECRET: &str = "T0pS3cret";
 
+/// The ends of the URLs with which the receiver imitates other services than Slack.
+const DISCORD: &str = "/slack";
+const NTFY: &str = "?tpl=1&m={{.text}}";
+const TEAMS: &str = "/triggers/manual/paths/invoke?api-version=1";
+
 #[derive(Default)]
 struct Inbox {
     /// Requests fail meanwhile, with a page that repeats their path.
     is_broken: bool,
     accepted: Vec<Value>,
+    /// What a person reads.
+    shown: Vec<String>,
+    pings: usize,
 }
 
 struct Receiver {
@@ -57,6 +65,19 @@ impl Receiver {
         lines
     }
 
+    /// Waits for a message with this text, and forgets all that were shown.
+    #[track_caller]
+    fn shows(&self, expected: &str) {
+        wait_until(expected, || {
+            let shown = std::mem::take(&mut self.inbox.lock().unwrap().shown).concat();
+            shown.contains(expected).then_some(()).ok_or(shown)
+        });
+    }
+
+    fn pings(&self) -> usize {
+        self.inbox.lock().unwrap().pings
+    }
+
     #[track_caller]
     fn gets(&self, expected: &[&str]) {
         wait_until("the notifications", || match self.told() {
@@ -70,22 +91,32 @@ fn answer(mut stream: &TcpStream, inbox: &Mutex<Inbox>) {
     let mut reader = BufReader::new(stream);
     let lines = (&mut reader).lines().map(Result::unwrap);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-    assert_eq!(head[0], format!("POST /hook/{SECRET} HTTP/1.1"));
-    assert!(
-        head.iter()
-            .any(|line| line == "content-type: application/json")
-    );
+    let (method, path) = (words(&head[0])[0], words(&head[0])[1]);
+    let rest = path.strip_prefix(&format!("/hook/{SECRET}")).unwrap();
     let length = head
         .iter()
         .find_map(|it| it.strip_prefix("content-length: "));
-    let mut body = vec![0; length.unwrap().parse().unwrap()];
+    let mut body = vec![0; length.unwrap_or("0").parse().unwrap()];
     reader.read_exact(&mut body).unwrap();
     let mut inbox = inbox.lock().unwrap();
     let (status, page) = match inbox.is_broken {
         true => ("503 Unavailable", head[0].as_str()),
-        false => {
-            inbox.accepted.push(serde_json::from_slice(&body).unwrap());
+        false if (method, rest) == ("GET", "/ping") => {
+            inbox.pings += 1;
             ("200 OK", "ok")
+        }
+        false => {
+            assert_eq!(method, "POST");
+            assert!(head.iter().any(|it| it == "content-type: application/json"));
+            let json = serde_json::from_slice(&body).unwrap();
+            match shown(rest, &json) {
+                Ok(text) => {
+                    inbox.shown.push(text);
+                    inbox.accepted.push(json);
+                    ("200 OK", "ok")
+                }
+                Err(status) => (status, ""),
+            }
         }
     };
     let length = page.len();
@@ -94,6 +125,21 @@ fn answer(mut stream: &TcpStream, inbox: &Mutex<Inbox>) {
         "HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{page}"
     )
     .unwrap();
+}
+
+/// What the service with this end of its URL shows of a message, or its answer if it shows nothing.
+fn shown(service: &str, body: &Value) -> Result<String, &'static str> {
+    let text = body["text"].as_str().ok_or("400 Bad Request")?;
+    let card = &body["attachments"][0]["content"];
+    match service {
+        DISCORD if text.chars().count() > 2000 => Err("400 Bad Request"),
+        NTFY if body.to_string().len() >= 16384 => Err("413 Content Too Large"),
+        NTFY if text.len() > 4096 => Err("400 Bad Request"),
+        TEAMS if body["type"] != "message" || card["type"] != "AdaptiveCard" => Err("202 Accepted"),
+        TEAMS => Ok(card["body"].to_string()),
+        "" | DISCORD | NTFY => Ok(text.to_owned()),
+        _ => Err("404 Not Found"),
+    }
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -201,4 +247,75 @@ fn slow_each_failure_is_told_once_although_the_receiver_and_the_leader_fail() {
         log.contains("cannot deliver a notification") && !log.contains(SECRET),
         "{log}"
     );
+}
+
+#[test]
+fn slow_each_service_shows_many_long_failures_and_an_end() {
+    let (cluster, receiver) = (Cluster::new(1), Receiver::start());
+    cluster.init(0);
+    let missing = "/missing".repeat(40);
+    for number in 0..20 {
+        let line =
+            format!("service create -d --name job{number} --restart-condition none {missing}");
+        cluster.ok(0, &words(&line));
+    }
+    wait_until("the failures", || {
+        let found = cluster.run(0, &["doctor"]).stdout;
+        (found.matches(": failed: ").count() == 20)
+            .then_some(())
+            .ok_or(found)
+    });
+    for service in [DISCORD, NTFY, TEAMS] {
+        for url in ["none", &format!("{}{service}", receiver.url)] {
+            cluster.ok(0, &["cluster", "update", "--notify", url]);
+        }
+        receiver.shows("more: run `swarmlet doctor`");
+    }
+    cluster.ok(0, &words("service rm job7"));
+    receiver.shows("resolved: job7: failed");
+    let last = receiver.inbox.lock().unwrap().accepted.pop().unwrap();
+    assert_eq!(last["resolved"][0]["kind"], "job-failed");
+    assert!(last["incidents"][0].is_null(), "{last}");
+}
+
+#[test]
+fn slow_pings_continue_with_a_new_leader_and_end_with_the_quorum() {
+    let (cluster, receiver) = (Cluster::new(3), Receiver::start());
+    cluster.init(0);
+    cluster.join(1, "manager");
+    cluster.join(2, "manager");
+    let line = format!("cluster update --notify-ping {}/ping", receiver.url);
+    receiver.set_broken(true);
+    for (line, expected) in [
+        (&*line, "HTTP 503"),
+        (
+            "cluster update --notify-ping x",
+            "invalid URL for --notify-ping",
+        ),
+        ("cluster update --notify-ping - --notify -", "two commands"),
+    ] {
+        let said = cluster.fails(1, 1, &words(line));
+        assert!(said.contains(expected) && !said.contains(SECRET), "{said}");
+    }
+    receiver.set_broken(false);
+    cluster.ok(1, &words(&line));
+    let reach = |count| {
+        wait_until("a ping", || match receiver.pings() {
+            pings if pings >= count => Ok(()),
+            pings => Err(pings.to_string()),
+        });
+    };
+    reach(2);
+    doctor_says(&cluster, "pings are on");
+    cluster.refused(1, &words("cluster update --notify-test"), "are off");
+    cluster.kill_daemon(0);
+    reach(3);
+
+    let nodes = cluster.ok(1, &words("node ls")).stdout;
+    let leads = |line: &str| line.contains("host2") && line.contains("Leader");
+    cluster.kill_daemon(if nodes.lines().any(leads) { 2 } else { 1 });
+    let before = receiver.pings();
+    // The next ping is due within this time.
+    std::thread::sleep(Duration::from_secs(62));
+    assert_eq!(receiver.pings(), before);
 }

@@ -8,7 +8,7 @@ use swarmlet_aws_fake::{FakeAws, Fault};
 use crate::cluster::{Cluster, Output, wait_until};
 
 /// Managers whose daemons know only the fake of AWS.
-fn start(managers: usize) -> (Cluster, FakeAws) {
+pub(crate) fn start(managers: usize) -> (Cluster, FakeAws) {
     let aws = FakeAws::start(TcpListener::bind("127.0.0.1:0").unwrap());
     aws.account().bucket("shop");
     let cluster = Cluster::new(managers);
@@ -36,7 +36,7 @@ fn start(managers: usize) -> (Cluster, FakeAws) {
     (cluster, aws)
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
@@ -59,7 +59,7 @@ fn schedule(cluster: &Cluster, node: usize) -> Value {
 }
 
 #[track_caller]
-fn wait_for_good_set(cluster: &Cluster, node: usize) {
+pub(crate) fn wait_for_good_set(cluster: &Cluster, node: usize) {
     wait_until("a complete set", || match schedule(cluster, node) {
         found if found["LastGood"].is_object() && found["Open"].is_null() => Ok(()),
         found => Err(found.to_string()),
@@ -210,4 +210,58 @@ fn a_set_that_lacks_a_volume_is_incomplete_and_restores_the_cluster() {
     cluster.ok(0, &words("cluster restore --yes s3://shop"));
     cluster.ok(0, &words("cluster backups run"));
     assert_eq!(sets(&cluster, 0, ""), ["complete"]);
+}
+
+#[test]
+fn the_time_of_day_and_rehearsals_stay_until_they_are_removed() {
+    let (cluster, _aws) = start(1);
+    let update = |flags: &str| {
+        cluster.ok(0, &words(&format!("cluster update {flags}")));
+        schedule(&cluster, 0)
+    };
+    update("--backup-to s3://shop --backup-at 03:30 --backup-timezone Asia/Tokyo --backup-verify");
+    wait_for_good_set(&cluster, 0);
+    let found = update("--backup-keep 3");
+    let next = found["At"]["Next"].as_str().unwrap();
+    assert!(
+        next.ends_with("T18:30:00.000Z") && found["Verifies"] == true,
+        "{found}"
+    );
+    cluster.refused(
+        0,
+        &words("cluster update --backup-interval 5h"),
+        "no fixed time of day",
+    );
+    cluster.refused(
+        0,
+        &words("cluster update --backup-to none --backup-verify"),
+        "leave out",
+    );
+    let found = update("--backup-at none --backup-verify=false");
+    assert!(
+        found["At"].is_null() && found["Verifies"] == false,
+        "{found}"
+    );
+    let page = cluster.page(0, "/metrics");
+    for series in [
+        "\nswarmlet_backup_age_seconds ",
+        "\nswarmlet_backup_failures 0",
+    ] {
+        assert!(page.contains(series), "{page}");
+    }
+}
+
+#[test]
+fn slow_a_backup_that_hangs_is_not_silent() {
+    let (cluster, aws) = start(1);
+    cluster.ok(0, &words("cluster update --backup-to s3://shop"));
+    wait_for_good_set(&cluster, 0);
+    let program = env!("CARGO_BIN_EXE_swarmlet").as_ref();
+    let mut command = cluster.command_of(program, 0, &words("cluster backups run"));
+    let paused = aws.account();
+    let run = std::thread::spawn(move || Output::of(&mut command));
+    std::thread::sleep(std::time::Duration::from_secs(14));
+    drop(paused);
+    let said = run.join().unwrap().stderr;
+    assert!(said.contains("Waiting for the backup"), "{said}");
 }

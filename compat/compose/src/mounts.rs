@@ -129,7 +129,7 @@ fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
             draft
                 .spec
                 .labels
-                .extend(crate::backup::label(&volume.item, &volume.name));
+                .extend(crate::backup::labels(&volume.item, &volume.name));
             volume.name.clone()
         }
         MountKind::Tmpfs => String::new(),

@@ -47,6 +47,8 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             node: node.id.clone(),
             hostname: node.description.hostname.clone(),
             is_per_node: nodes.len() > 1,
+            data_since: None,
+            last_backup: None,
             identity: None,
         })
     };

@@ -124,6 +124,18 @@ pub(super) fn close_earlier(state: &mut State, change: Change) -> Vec<Changed> {
         .collect()
 }
 
+/// Closes every gate. A deployment that began before a restore must change no service after it.
+pub(super) fn close_all(state: &mut State, change: Change) -> Vec<Changed> {
+    let open = state
+        .services()
+        .filter(|it| it.gate.is_some() && !it.has_closed_gate());
+    let open: Vec<ServiceId> = open.map(|service| service.id.clone()).collect();
+    let close = |service: &mut Service| service.gate.get_or_insert_default().is_closed = true;
+    open.iter()
+        .flat_map(|id| edit(state, change, id, close))
+        .collect()
+}
+
 /// Gives a service the ports of its specification.
 pub(super) fn hand_over(
     state: &mut State,

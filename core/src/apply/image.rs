@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::{Change, Outcome, Rejection, history};
 use crate::changed::Changed;
 use crate::model::{
-    Blob, Deployment, Digest, ImageChange, ImageContent, StackBuild, StoredImage, Timestamp,
+    Blob, Deployment, Digest, ImageChange, ImageContent, SavedBlobs, StackBuild, StoredImage,
+    Timestamp,
 };
 use crate::rules::is_in_force;
 use crate::state::State;
@@ -39,6 +40,7 @@ pub(super) fn change(state: &mut State, change: Change, what: &ImageChange) -> O
                 return Err(Rejection::NodeNotFound(copy.node.clone()));
             }
             edit_blob(state, copy.digest, |blob| {
+                blob.saved_in.clear();
                 if let Err(position) = blob.holders.binary_search(&copy.node) {
                     blob.holders.insert(position, copy.node.clone());
                     blob.bytes = copy.bytes;
@@ -119,6 +121,40 @@ pub(super) fn take_names(state: &mut State, at: Timestamp, new: &Deployment) -> 
     has_changed.then_some(Changed::Cluster)
 }
 
+/// Records from where the leader fetches blobs after a restore.
+pub(crate) fn expect_blobs(state: &mut State, saved: &[SavedBlobs]) {
+    for SavedBlobs { folder, digests } in saved {
+        for digest in digests {
+            edit_blob(state, *digest, |blob| blob.saved_in.clone_from(folder));
+        }
+    }
+}
+
+/// Lists the images of restored services again, under their names if these are free. A deployment would otherwise ask a
+/// registry for them.
+pub(super) fn list_again(state: &mut State, at: Timestamp) {
+    let services = state.services().filter(|it| !it.removing);
+    let containers = services.flat_map(|it| &it.spec.task.containers);
+    let images = containers.filter_map(|container| {
+        Some(StoredImage {
+            name: container.image.split_once('@')?.0.to_owned(),
+            content: container.stored_image.clone()?,
+            pushed_at: at,
+            replaced_at: None,
+            was_used: true,
+            built_by: None,
+        })
+    });
+    for mut image in images.collect::<Vec<_>>() {
+        let is_known = image.content.blobs().all(|it| state.blob(&it).is_some());
+        if is_known && state.image(&image.reference()).is_none() {
+            image.replaced_at = state.image_named(&image.name).map(|_| at);
+            let store = Arc::make_mut(&mut state.image_store);
+            store.images.insert(image.reference(), Arc::new(image));
+        }
+    }
+}
+
 fn untag(state: &mut State, at: Timestamp, reference: &str) -> bool {
     edit_image(state, reference, |image| {
         image.replaced_at = image.replaced_at.or(Some(at));
@@ -159,6 +195,7 @@ fn edit_blob(state: &mut State, digest: Digest, edit: impl FnOnce(&mut Blob)) ->
         bytes: 0,
         holders: Vec::new(),
         leased_until: Timestamp(0),
+        saved_in: String::new(),
     });
     let mut blob = before.clone();
     edit(&mut blob);

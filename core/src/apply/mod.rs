@@ -39,7 +39,9 @@ mod volume;
 mod volume_report;
 
 pub use format_1::leave_format_1;
+pub(crate) use image::expect_blobs;
 pub use rejection::{NothingBefore, Rejection, RejectionKind};
+pub(crate) use restore::is_usable;
 
 use crate::changed::Changed;
 use crate::command::{Command, Proposal};
@@ -94,7 +96,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             cluster::rotate_secret(state, change, *role, secret)
         }
         Command::ShowBackupKey => restore::show_key(state, change),
+        Command::ReplaceBackupKey(key) => restore::replace_key(state, change, key),
         Command::Restore(restoration) => restore::restore(state, change, restoration),
+        Command::NoteBackup(note) => Ok(volume::note_backup(state, change, note)),
         Command::EndReturn { volume } => restore::end_return(state, change, volume),
         Command::PutNotifier(new) => notifier::put(state, change, new),
         Command::Lead(leader) => cluster::lead(state, leader),

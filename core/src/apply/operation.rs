@@ -55,8 +55,13 @@ pub(super) fn step(state: &mut State, change: Change, step: &OperationStep) -> O
             operation.renewed_at = change.at;
             phase
         }
+        (Action::BarWork, Phase::Preparing) => {
+            operation.bars_work = crate::rules::is_in_force(state, crate::rules::RECOVERY);
+            Phase::Preparing
+        }
         (Action::Hold, Phase::Preparing) if is_owned => {
             operation.held_at = change.at;
+            changed = super::task::interrupt(state, change, &operation);
             Phase::Stopping
         }
         (Action::Confirm, Phase::Stopping) if state.users_of(&operation).next().is_none() => {
@@ -66,6 +71,7 @@ pub(super) fn step(state: &mut State, change: Change, step: &OperationStep) -> O
             operation.is_copied = true;
             Phase::Installing
         }
+        (Action::Succeed, Phase::Preparing) if !operation.kind.stops_tasks() => Phase::Succeeded,
         (Action::Succeed, Phase::Stopped) if is_backup => Phase::Succeeded,
         (Action::Succeed, Phase::Installing) => {
             changed = hand_over(state, change, &operation, step)?;
@@ -111,6 +117,9 @@ fn hand_over(
         changed.extend(volume_report::give_up(state, name));
         let identity = &step.identities[name];
         changed.extend(volume::give(state, change, name, target, identity));
+        if operation.kind == OperationKind::Restore {
+            volume::set_data(state, name, operation.data.unwrap_or(change.at));
+        }
     }
     Ok(changed)
 }
@@ -128,7 +137,7 @@ pub(super) fn check_free(state: &State, name: &str) -> Result<(), Rejection> {
 
 /// Refuses to place a task whose volume is held. The scheduler may have decided before the hold began.
 pub(super) fn check_placeable(state: &State, task: &Task) -> Result<(), Rejection> {
-    match state.hold_of(task) {
+    match crate::rules::work::barrier(state, task) {
         Some(_) => Err(Rejection::OutOfSequence),
         None => Ok(()),
     }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use super::service::PortCheck;
-use super::{Change, Outcome, Rejection, file, network, service, update};
+use super::{Change, Outcome, Rejection, file, gate, image, network, service, update};
 use crate::changed::Changed;
 use crate::model::{
-    AcmeAccount, Certificate, FileId, FileKind, FileSpec, Restoration, StackChange, StoredFile,
-    Volume,
+    AcmeAccount, BackupKey, Certificate, FileId, FileKind, FileSpec, Restoration, ServiceSpec,
+    StackChange, StoredFile, Volume,
 };
 use crate::rules::file::MAX_TOTAL_BYTES;
+use crate::rules::{RECOVERY, is_in_force};
 use crate::state::State;
 
 /// Records that a user has seen the backup key. Only the first such command changes something.
@@ -19,6 +20,23 @@ pub(super) fn show_key(state: &mut State, change: Change) -> Outcome {
         return Ok(Vec::new());
     }
     let cluster = Arc::make_mut(cluster);
+    cluster.is_backup_key_shown = true;
+    cluster.version = change.index;
+    Ok(vec![Changed::Cluster])
+}
+
+/// Refuses a key that would not open the backups of the present one.
+pub(super) fn replace_key(state: &mut State, change: Change, key: &BackupKey) -> Outcome {
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NoCluster)?;
+    match &cluster.backup_key {
+        Some(present) if present == key => return Ok(Vec::new()),
+        Some(present) if !key.text.ends_with(&present.text) => {
+            return Err(Rejection::OutOfSequence);
+        }
+        _ => {}
+    }
+    let cluster = Arc::make_mut(cluster);
+    cluster.backup_key = Some(key.clone());
     cluster.is_backup_key_shown = true;
     cluster.version = change.index;
     Ok(vec![Changed::Cluster])
@@ -63,8 +81,19 @@ pub(super) fn restore(state: &mut State, change: Change, restoration: &Restorati
         }
     }
     changed.extend(add_records(&mut next, change, restoration));
+    if is_in_force(state, RECOVERY) {
+        changed.extend(gate::close_all(&mut next, change));
+        image::expect_blobs(&mut next, &restoration.blobs);
+        image::list_again(&mut next, change.at);
+        changed.push(Changed::Cluster);
+    }
     *state = next;
     Ok(changed)
+}
+
+/// Whether a state has the networks, secrets and configs of a specification.
+pub(crate) fn is_usable(state: &State, spec: &ServiceSpec) -> bool {
+    network::check(state, spec).is_ok() && file::check(state, spec).is_ok()
 }
 
 fn one(state: &mut State, change: Change, part: &StackChange) -> Outcome {
@@ -130,6 +159,11 @@ fn add_records(state: &mut State, change: Change, restoration: &Restoration) -> 
             };
             state.volumes.insert(volume.name.clone(), Arc::new(record));
             changed.push(Changed::Volume(volume.name.clone()));
+            changed.extend(super::volume_report::doubt_overtaken(
+                state,
+                change,
+                &volume.name,
+            ));
         }
     }
     if let (None, Some(account)) = (&state.acme_account, &restoration.account) {

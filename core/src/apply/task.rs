@@ -7,8 +7,8 @@ use super::{Change, Outcome, Rejection, failure, operation, release, volume};
 use crate::changed::Changed;
 use crate::command::NewTask;
 use crate::model::{
-    Draining, NodeId, NodeState, PortSpec, Service, Shared, Task, TaskId, TaskSpec, TaskState,
-    TaskStatus, Timestamp, Version,
+    Draining, NodeId, NodeState, Operation, PortSpec, Service, Shared, Task, TaskId, TaskSpec,
+    TaskState, TaskStatus, Timestamp, Version,
 };
 use crate::rules::network::task_networks;
 use crate::rules::{self, placement, slot};
@@ -84,6 +84,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         },
         restart: new.restart,
         private_ports: false,
+        interruption: None,
         moving: false,
         draining: None,
     }
@@ -206,6 +207,22 @@ pub(super) fn set_desired(
     })
 }
 
+/// Makes the work fail that still runs when an operation holds its volumes.
+pub(super) fn interrupt(state: &mut State, change: Change, operation: &Operation) -> Vec<Changed> {
+    if !rules::is_in_force(state, rules::RECOVERY) {
+        return Vec::new();
+    }
+    let (kind, subject) = (operation.kind, operation.subject());
+    let reason =
+        format!("stopped before its end, because the {kind} of {subject} could wait no longer");
+    let work = rules::work::under_way(state, operation);
+    let started = work.filter(|task| task.desired == TaskState::Running);
+    let started: Vec<TaskId> = started.map(|task| task.id.clone()).collect();
+    let mark = |task: &mut Task| task.interruption = Some(reason.clone());
+    let edited = started.iter().map(|id| edit(state, change, id, mark));
+    edited.flat_map(Result::unwrap_or_default).collect()
+}
+
 pub(super) fn report(
     state: &mut State,
     change: Change,
@@ -298,6 +315,13 @@ fn advance(task: &mut Task, status: &TaskStatus, at: Timestamp) {
     };
     task.status = status.clone();
     task.status.at = since;
+    // A task that has completed before its node could stop it has done its work.
+    if task.interruption.is_some()
+        && matches!(status.state, TaskState::Shutdown | TaskState::Failed)
+    {
+        task.status.state = TaskState::Failed;
+        task.status.error.clone_from(&task.interruption);
+    }
 }
 
 pub(super) fn find<'a>(state: &'a State, id: &TaskId) -> Result<&'a Task, Rejection> {

@@ -340,6 +340,9 @@ pub(super) fn roll_back(
     spec.autoscale = service.spec.autoscale;
     spec.task.renew_credentials(&service.spec.task);
     spec.renew_certificates(&service.spec);
+    if rules::is_in_force(state, rules::RECOVERY) {
+        spec.keep_marks(&service.spec);
+    }
     // A version that failed is not kept for a later rollback.
     let previous = is_deployed(state, service).then(|| Box::new(service.spec.clone()));
     let remade = remakes(state, &service.spec, &spec);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection, task, volume_report};
 use crate::changed::Changed;
-use crate::model::{Node, NodeId, Task, TaskId, TaskState, Volume};
+use crate::model::{BackupNote, Node, NodeId, Task, TaskId, TaskState, Timestamp, Volume};
 use crate::rules::volume::user;
+use crate::rules::{RECOVERY, is_in_force};
 use crate::state::State;
 
 /// Records that the node of a task has the data of its volumes, except for those that already have a node.
@@ -27,6 +28,8 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             node: node.id.clone(),
             hostname: node.description.hostname.clone(),
             is_per_node: false,
+            data_since: None,
+            last_backup: None,
             identity: state
                 .reported_volume(&node.id, name)
                 .map(|it| it.identity.clone()),
@@ -60,7 +63,9 @@ pub(super) fn give(
     let Some(hostname) = state.node(node).map(|it| it.description.hostname.clone()) else {
         return Vec::new();
     };
-    let staying = state.volume(name).filter(|volume| volume.node == *node);
+    let before = state.volume(name);
+    let staying = before.filter(|volume| volume.node == *node);
+    let continued = before.filter(|_| is_in_force(state, RECOVERY));
     let volume = Volume {
         name: name.to_owned(),
         version: change.index,
@@ -69,6 +74,8 @@ pub(super) fn give(
         hostname,
         is_per_node: false,
         identity: Some(identity.to_owned()),
+        data_since: continued.map(Volume::data),
+        last_backup: continued.and_then(|volume| volume.last_backup.clone()),
     };
     state.volumes.insert(name.to_owned(), Arc::new(volume));
     let mut changed = vec![Changed::Volume(name.to_owned())];
@@ -94,6 +101,29 @@ pub(super) fn give(
         changed.extend(edited.unwrap_or_default());
     }
     changed
+}
+
+/// Records which data a volume has, right after it was [given](give) to a node.
+pub(super) fn set_data(state: &mut State, name: &str, data: Timestamp) {
+    let is_recorded = is_in_force(state, RECOVERY);
+    let volume = state.volumes.get_mut(name);
+    if let Some(volume) = volume.filter(|it| is_recorded && it.data() != data) {
+        let volume = Arc::make_mut(volume);
+        (volume.data_since, volume.last_backup) = (Some(data), None);
+    }
+}
+
+/// Records a backup, unless the volume has got other data or a later backup meanwhile.
+pub(super) fn note_backup(state: &mut State, change: Change, note: &BackupNote) -> Vec<Changed> {
+    let volume = state.volumes.get_mut(&note.volume).filter(|volume| {
+        let last = volume.last_backup.as_ref();
+        volume.data() == note.data && last.is_none_or(|it| it.at < note.backup.at)
+    });
+    let Some(volume) = volume.map(Arc::make_mut) else {
+        return Vec::new();
+    };
+    (volume.version, volume.last_backup) = (change.index, Some(note.backup.clone()));
+    vec![Changed::Volume(note.volume.clone())]
 }
 
 /// Forgets which node has the data of a volume, and gives its copies up.

@@ -9,7 +9,7 @@ use crate::changed::Changed;
 use crate::model::{
     NodeId, NodeVolumes, ReportedVolume, Timestamp, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
 };
-use crate::rules::volume::heir;
+use crate::rules::volume::{agree, heir, newest_stamp};
 use crate::state::State;
 
 /// For how long after a restore a new node may be a host that joins again: old managers must, and so must hosts that
@@ -26,6 +26,11 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     let is_first = before.is_none();
     let was_restored = before.is_some_and(|list| list.incarnation != incarnation);
     let after = merged(before, report, incarnation);
+    // Without a stamp, the result must be that of schema 2.
+    let is_new = |copy: &&ReportedVolume| {
+        copy.stamp.is_none() || !is_same(before.and_then(|it| it.get(&copy.name)), Some(copy))
+    };
+    let new: Vec<&ReportedVolume> = report.present.iter().filter(is_new).collect();
     let mut changed = Vec::new();
     if before != Some(&after) {
         state.node_volumes.insert(node.clone(), Arc::new(after));
@@ -37,7 +42,20 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     }
     let is_recent = incarnation > 0 && change.at < Timestamp(incarnation).after(REJOIN_WITHIN);
     if was_restored || (is_first && is_recent) {
-        changed.extend(doubt_sources(state, change, report));
+        changed.extend(doubt_sources(state, change, node, &new));
+    }
+    if was_restored || (is_first && incarnation > 0) {
+        for copy in report.present.iter().filter(|it| it.stamp.is_some()) {
+            // A backup may have taken the place of this copy, because its node was late.
+            let is_superseded = |it: &Volume| it.created_at.0 >= incarnation && it.node != *node;
+            let is_late = was_restored
+                && copy.is_stamped_as_used()
+                && state.volume(&copy.name).is_some_and(is_superseded);
+            changed.extend(match is_late {
+                true => doubt(state, change, &copy.name),
+                false => doubt_overtaken(state, change, &copy.name),
+            });
+        }
     }
     changed.extend(adopt(state, change));
     Ok(changed)
@@ -45,24 +63,60 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
 
 /// Lets a user choose the copy of each volume that a node got after the backup. It was probably moved there, so the
 /// restored record names the outdated source.
-fn doubt_sources(state: &mut State, change: Change, report: &VolumeReport) -> Vec<Changed> {
+fn doubt_sources(
+    state: &mut State,
+    change: Change,
+    reporter: &NodeId,
+    new: &[&ReportedVolume],
+) -> Vec<Changed> {
     // The backup may know the copy, under the node that this host had before it joined again.
     let is_new = |copy: &&ReportedVolume| {
         let mut known = state.copies_of(&copy.name);
         let recorded = state.volume(&copy.name).and_then(|it| it.identity.as_ref());
         !copy.identity.is_empty()
             && recorded != Some(&copy.identity)
-            && !known.any(|(node, it)| node.id != report.node && it.identity == copy.identity)
+            && !known.any(|(node, it)| node.id != *reporter && it.identity == copy.identity)
     };
-    let copies = report.present.iter().filter(is_new);
-    let doubted: Vec<(String, NodeId)> = copies
-        .filter_map(|copy| state.volume(&copy.name))
-        .filter(|volume| !volume.is_per_node && volume.node != report.node)
-        .map(|volume| (volume.name.clone(), volume.node.clone()))
+    let is_elsewhere = |copy: &&ReportedVolume| {
+        state
+            .volume(&copy.name)
+            .is_some_and(|it| it.node != *reporter)
+    };
+    let doubted: Vec<_> = new
+        .iter()
+        .copied()
+        .filter(is_new)
+        .filter(is_elsewhere)
         .collect();
-    let give =
-        |(name, node): (String, NodeId)| volume::give(state, change, &name, &node, Volume::LOST);
-    doubted.into_iter().flat_map(give).collect()
+    let doubted = doubted.into_iter();
+    doubted
+        .flat_map(|copy| doubt(state, change, &copy.name))
+        .collect()
+}
+
+/// Lets a user choose if a stamp says that tasks have used another copy after the one of a restored record.
+pub(super) fn doubt_overtaken(state: &mut State, change: Change, name: &str) -> Vec<Changed> {
+    match state.volume(name).zip(newest_stamp(state, name)) {
+        Some((volume, stamp)) if stamp.since > volume.created_at && !agree(stamp, volume) => {
+            doubt(state, change, name)
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn doubt(state: &mut State, change: Change, name: &str) -> Vec<Changed> {
+    let volume = state.volume(name).filter(|it| !it.is_per_node);
+    match volume.map(|it| it.node.clone()) {
+        Some(node) => volume::give(state, change, name, &node, Volume::LOST),
+        None => Vec::new(),
+    }
+}
+
+/// Whether two reports differ at most in their stamps.
+fn is_same(one: Option<&ReportedVolume>, other: Option<&ReportedVolume>) -> bool {
+    let [one, other] =
+        [one, other].map(|copy| copy.map(|it| (&it.identity, it.driver, it.is_shared)));
+    one == other
 }
 
 fn merged(before: Option<&NodeVolumes>, report: &VolumeReport, incarnation: u64) -> NodeVolumes {
@@ -83,8 +137,12 @@ fn merged(before: Option<&NodeVolumes>, report: &VolumeReport, incarnation: u64)
         removals: Vec::new(),
     };
     let Some(before) = before else { return list };
-    // What a user said about a volume does not hold for its successor.
-    let stays = |name: &str| all.get(name).copied() == before.get(name);
+    // What a user said about a volume does not hold for its successor, or if tasks have used it after the backup.
+    let stays = |name: &str| {
+        let (old, new) = (before.get(name), all.get(name).copied());
+        let was_used = old != new && new.is_some_and(ReportedVolume::is_stamped_as_used);
+        is_same(old, new) && !(was_used && before.incarnation != incarnation)
+    };
     let given_up = before.given_up.iter().filter(|name| stays(name));
     list.given_up = given_up.cloned().collect();
     for removal in before.removals.iter().filter(|it| stays(&it.name)) {
@@ -155,7 +213,9 @@ pub(super) fn choose(state: &mut State, change: Change, copy: &VolumeCopy) -> Ou
         }
         volume::check_unused(state, volume)?;
     }
-    Ok(volume::give(state, change, name, node, identity))
+    let changed = volume::give(state, change, name, node, identity);
+    volume::set_data(state, name, change.at);
+    Ok(changed)
 }
 
 /// Asks a node to remove a copy that the record does not name.

@@ -25,10 +25,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{Availability, Node, NodeId, NoticeKind, RuntimeKind, Volume};
+use crate::model::{Availability, Node, NodeId, Volume};
 use crate::notices;
 use crate::operations::plan_move;
 use crate::state::State;
+pub use crate::volumes::at_stake;
 
 /// A failure may be one of the network, so each target gets a second attempt.
 const ATTEMPTS_PER_TARGET: usize = 2;
@@ -54,19 +55,6 @@ pub enum Step {
         /// What prevents the move.
         reason: String,
     },
-}
-
-/// The volumes that are lost with a node's host.
-pub fn at_stake<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = &'a Volume> {
-    let is_lost = node.noticed() == Some(NoticeKind::Termination)
-        && node.description.runtime == RuntimeKind::Docker;
-    let reported = state.node_volumes(&node.id).filter(|it| !it.is_partial);
-    state.volumes().filter(move |volume| {
-        is_lost
-            && volume.node == node.id
-            && !volume.is_per_node
-            && reported.is_none_or(|it| it.get(&volume.name).is_some())
-    })
 }
 
 /// Whether a host may be terminated: it has no task, no vote and no data.
@@ -155,6 +143,7 @@ mod tests {
 
     use super::*;
     use crate::command::Command;
+    use crate::model::NoticeKind;
     use crate::model::{Notice, Operation, OperationId, TaskState};
     use crate::notices::announced;
     use crate::testing::{World, node_id, spec, volume};

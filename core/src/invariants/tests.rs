@@ -69,6 +69,8 @@ fn data(version: Version, node: NodeId) -> Volume {
         node,
         hostname: "n1".to_owned(),
         is_per_node: false,
+        data_since: None,
+        last_backup: None,
         identity: None,
     }
 }

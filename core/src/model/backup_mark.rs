@@ -13,13 +13,80 @@ use super::volume::is_local;
 /// The beginning of the label's name. The source of the mount follows, with its placeholders.
 pub const BACKUP_LABEL: &str = "swarmlet.backup.";
 
+/// The same for the label with the command that loads the dump.
+pub const LOAD_LABEL: &str = "swarmlet.backup-load.";
+
+macro_rules! pair {
+    ($name:literal) => {
+        ($name, pair!($name, "dump"), pair!($name, "load"))
+    };
+    ($name:literal, $action:literal) => {
+        concat!(
+            "set -- ",
+            $action,
+            "\n",
+            include_str!("dumps/prelude.sh"),
+            include_str!(concat!("dumps/", $name, ".sh"))
+        )
+    };
+}
+
+/// The named pairs, with their scripts to dump and to load. Backups carry only the name, so a script must load what
+/// every earlier release has dumped. A load first empties the server.
+const PAIRS: [(&str, &str, &str); 2] = [pair!("postgres"), pair!("mariadb")];
+
 /// How a volume is backed up. `Display` gives the value of the label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupMethod {
     /// Its files are copied while its tasks are stopped.
     Files,
-    /// The output of this shell command in its running task is stored.
-    Dump(String),
+    /// The output of a command in its running task is stored.
+    Dump(Dump),
+}
+
+/// The commands for a dump. Each is a shell command or the name of a pair.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Dump {
+    /// Prints the dump.
+    pub command: String,
+    /// Reads the dump, in a container that has started on an empty volume.
+    pub load: Option<String>,
+}
+
+impl Dump {
+    /// A named pair loads its own dumps, unless `load` is given.
+    #[must_use]
+    pub fn new(command: &str, load: Option<&str>) -> Self {
+        let load = load.or(Self::is_pair(command).then_some(command));
+        Self {
+            command: command.to_owned(),
+            load: load.map(str::to_owned),
+        }
+    }
+
+    /// Whether `text` is the name of a pair.
+    #[must_use]
+    pub fn is_pair(text: &str) -> bool {
+        PAIRS.iter().any(|pair| pair.0 == text)
+    }
+
+    /// What the shell runs for a dump command.
+    #[must_use]
+    pub fn dump_script(text: &str) -> &str {
+        PAIRS
+            .iter()
+            .find(|pair| pair.0 == text)
+            .map_or(text, |pair| pair.1)
+    }
+
+    /// What the shell runs for a load command.
+    #[must_use]
+    pub fn load_script(text: &str) -> &str {
+        PAIRS
+            .iter()
+            .find(|pair| pair.0 == text)
+            .map_or(text, |pair| pair.2)
+    }
 }
 
 impl BackupMethod {
@@ -27,9 +94,10 @@ impl BackupMethod {
     #[must_use]
     pub fn parse(value: &str) -> Option<Self> {
         match value.strip_prefix("dump:").map(str::trim) {
+            None if Dump::is_pair(value) => Some(Self::Dump(Dump::new(value, None))),
             None => (value == "files").then_some(Self::Files),
             Some("") => None,
-            Some(command) => Some(Self::Dump(command.to_owned())),
+            Some(command) => Some(Self::Dump(Dump::new(command, None))),
         }
     }
 }
@@ -38,7 +106,8 @@ impl fmt::Display for BackupMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Files => f.write_str("files"),
-            Self::Dump(command) => write!(f, "dump:{command}"),
+            Self::Dump(dump) if Dump::is_pair(&dump.command) => f.write_str(&dump.command),
+            Self::Dump(dump) => write!(f, "dump:{}", dump.command),
         }
     }
 }
@@ -48,22 +117,59 @@ impl ServiceSpec {
     pub fn backup_marks(&self) -> impl Iterator<Item = (&str, BackupMethod)> {
         let labels = self.labels.iter();
         labels.filter_map(|(name, value)| {
-            Some((
-                name.strip_prefix(BACKUP_LABEL)?,
-                BackupMethod::parse(value)?,
-            ))
+            let source = name.strip_prefix(BACKUP_LABEL)?;
+            let mut method = BackupMethod::parse(value)?;
+            if let BackupMethod::Dump(dump) = &mut method
+                && let Some(load) = self.labels.get(&format!("{LOAD_LABEL}{source}"))
+            {
+                dump.load = Some(load.trim().to_owned());
+            }
+            Some((source, method))
         })
+    }
+
+    /// Whether a mark has a load command or names a pair.
+    pub(crate) fn has_load_marks(&self) -> bool {
+        let mut marks = self.backup_marks();
+        marks.any(|(_, method)| matches!(method, BackupMethod::Dump(dump) if dump.load.is_some()))
+    }
+
+    fn validate_load(&self, source: &str, command: &str) -> Result<(), InvalidSpec> {
+        if command.trim().is_empty() {
+            return invalid(format!(
+                "label {LOAD_LABEL}{source} is empty: write a command that reads the dump"
+            ));
+        }
+        let mut marks = self.backup_marks();
+        if !marks.any(|(marked, method)| marked == source && method != BackupMethod::Files) {
+            return invalid(format!(
+                "label {LOAD_LABEL}{source} has no dump to load: remove it, or add {BACKUP_LABEL}{source}=dump:COMMAND"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether a mark of this source would be valid.
+    pub(crate) fn can_mark(&self, source: &str) -> bool {
+        let mut mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
+        !self.mode.is_global()
+            && mounts
+                .find(|it| it.source == source)
+                .is_some_and(is_tracked)
     }
 
     /// A mark without effect would let the user believe in a backup that is never made.
     pub(super) fn validate_backup_marks(&self) -> Result<(), InvalidSpec> {
         for (label, value) in &self.labels {
+            if let Some(source) = label.strip_prefix(LOAD_LABEL) {
+                self.validate_load(source, value)?;
+            }
             let Some(source) = label.strip_prefix(BACKUP_LABEL) else {
                 continue;
             };
             if BackupMethod::parse(value).is_none() {
                 return invalid(format!(
-                    "invalid value {value:?} of label {label}: expected files or dump:COMMAND"
+                    "invalid value {value:?} of label {label}: expected files, postgres, mariadb or dump:COMMAND"
                 ));
             }
             let mut mounts = self.task.containers.iter().flat_map(|one| &one.mounts);

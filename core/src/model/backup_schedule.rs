@@ -22,6 +22,10 @@ pub struct BackupSchedule {
     pub interval: Duration,
     /// The number of complete sets that stay.
     pub keep: u32,
+    /// The time of day at which sets begin.
+    pub at: Option<BackupTime>,
+    /// Whether the restore of each new backup of a volume is rehearsed.
+    pub verifies: bool,
     /// When the destination was set.
     pub since: Timestamp,
     /// A user has asked for a set of this time or later, which has not begun yet.
@@ -35,6 +39,18 @@ pub struct BackupSchedule {
     pub last_failure: Option<BackupFailure>,
     /// The number of attempts that have failed since the last success.
     pub failures: u32,
+}
+
+/// The time of day of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupTime {
+    /// `HH:MM`. With an interval of less than a day, it is the time of one of the day's sets.
+    pub time: String,
+    /// An IANA name.
+    pub timezone: String,
+    /// When the next set is due, unless it is the first one.
+    pub next: Timestamp,
 }
 
 /// A complete set.

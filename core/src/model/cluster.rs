@@ -44,6 +44,9 @@ pub struct Cluster {
     /// Whether a user has seen the key that opens the cluster's backups.
     #[serde(skip)]
     pub is_backup_key_shown: bool,
+    /// Absent until a user replaces the first backup key, which is derived from the root key.
+    #[serde(skip)]
+    pub backup_key: Option<BackupKey>,
     /// Present after a restore on a new host, until all volumes of the backup set have returned.
     #[serde(skip)]
     pub returning: Option<Returning>,
@@ -187,6 +190,19 @@ pub struct RootCa {
 impl fmt::Debug for RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("RootCa(…)")
+    }
+}
+
+/// The key that seals new backups.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BackupKey {
+    /// As users see it. It ends with the text of the key that it has replaced.
+    pub text: String,
+}
+
+impl fmt::Debug for BackupKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BackupKey(…)")
     }
 }
 

@@ -26,6 +26,7 @@ mod id;
 mod image;
 mod invalid;
 mod job_run;
+mod last_backup;
 mod lifecycle;
 mod local_path;
 mod location;
@@ -71,15 +72,15 @@ mod volume;
 mod volume_report;
 
 pub use autoscale::{Autoscale, Scaling};
-pub use backup_mark::{BACKUP_LABEL, BackupMethod};
-pub use backup_schedule::{BackupFailure, BackupSchedule, GoodBackup};
+pub use backup_mark::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL};
+pub use backup_schedule::{BackupFailure, BackupSchedule, BackupTime, GoodBackup};
 pub use calendar::Calendar;
 pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };
 pub use check::{Check, InvalidProbe, Probe};
 pub use cidr::{Cidr, InvalidCidr};
-pub use cluster::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
+pub use cluster::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
 pub use dependency::{Condition, Dependency};
 pub use deployment::{
@@ -101,6 +102,7 @@ pub use id::{
 pub use image::{ImageReference, InvalidReference, ResolvedImage};
 pub use invalid::InvalidSpec;
 pub use job_run::{JobAction, JobOutcome, JobRun, JobRuns, JobStep};
+pub use last_backup::{BackupNote, LastBackup};
 pub use lifecycle::{Lifecycle, Notice, NoticeKind};
 pub use local_path::{LocalKind, LocalPath, path_below};
 pub use location::{InvalidLocation, Location};
@@ -114,7 +116,7 @@ pub use node::{
     Availability, InvalidAvailability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState,
     NodeStatus, Platform, PortProblem, Role, RuntimeKind, go_architecture,
 };
-pub use notifier::{Incident, Notifier};
+pub use notifier::{Incident, Notifier, NotifierPing};
 pub use one_off::{OneOff, OneOffCommand};
 pub use operation::{Operation, OperationAction, OperationKind, OperationPhase, OperationStep};
 pub use origins::{NAMESPACE_LABEL, Origins, is_of};
@@ -142,8 +144,8 @@ pub use settings::{Concurrency, MissedFires, Triggers};
 pub use shared::Shared;
 pub use signal::signal_number;
 pub use stored_image::{
-    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, StackBuild,
-    StoredImage,
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, SavedBlobs,
+    StackBuild, StoredImage,
 };
 pub use task::{
     ContainerStatus, Draining, RestartHistory, SidecarStatus, Task, TaskPort, TaskState, TaskStatus,
@@ -156,7 +158,7 @@ pub use update::{Bounds, UpdateState, UpdateStatus};
 pub use validate::MAX_SPEC_BYTES;
 pub use volume::Volume;
 pub use volume_report::{
-    NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport,
+    NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,
 };
 
 #[cfg(test)]

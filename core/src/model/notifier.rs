@@ -24,6 +24,17 @@ pub struct Notifier {
     pub error: String,
     /// Number of incidents that were given up since the last delivered message.
     pub lost: u32,
+    /// It does not depend on the other fields.
+    pub ping: Option<NotifierPing>,
+}
+
+/// A URL that the leader requests regularly, so that an outside service notices when the requests end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NotifierPing {
+    /// It is a secret, because everyone who knows it can hide the end of the cluster.
+    pub url: Content,
+    /// Why the last request failed; empty after a success.
+    pub error: String,
 }
 
 /// Something that went wrong with one object.
@@ -33,7 +44,7 @@ pub struct Incident {
     pub kind: String,
     /// The name of the object.
     pub subject: String,
-    /// Tells one failure of the object from the next.
+    /// Tells one failure of the object from the next. Empty once the failure has ended.
     pub occurrence: String,
     /// A sentence about the latest failure.
     pub text: String,
@@ -45,4 +56,29 @@ pub struct Incident {
     pub attempts: u32,
     /// They are not posted before this time.
     pub due_at: Timestamp,
+    /// When to post that the failure has ended; `None` while it lasts, and after that message.
+    pub end_due_at: Option<Timestamp>,
+    /// How often the failure has ended.
+    pub recoveries: u32,
+}
+
+impl Notifier {
+    /// Whether failures are posted.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        !self.url.0.is_empty()
+    }
+
+    /// The number of failures that wait for a message.
+    #[must_use]
+    pub fn waiting(&self) -> u32 {
+        let untold = self.incidents.iter().map(|it| it.untold);
+        untold.fold(0, u32::saturating_add)
+    }
+}
+
+impl Incident {
+    pub(crate) fn is(&self, kind: &str, subject: &str) -> bool {
+        self.kind == kind && self.subject == subject
+    }
 }

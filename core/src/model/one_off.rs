@@ -21,7 +21,7 @@ pub struct OneOff {
     pub parent: ServiceId,
     /// [`Service::spec_version`](super::Service::spec_version) of that service when the job was created.
     pub version: Version,
-    /// The number of the `pre_start` step, from 1; `None` for `swarmlet run`.
+    /// The number of the `pre_start` step, from 1; `None` for `swarmlet run` and for a loader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<u32>,
 }
@@ -38,6 +38,8 @@ impl OneOff {
 
     /// The container belongs to a `pre_start` step.
     pub const STEP: &str = "pre-start";
+    /// The container [loads a dump](crate::operations::loader).
+    pub const LOAD: &str = "load";
 }
 
 /// How a one-off container differs from the container of its service. Empty fields change nothing.
@@ -114,6 +116,12 @@ impl TaskSpec {
     /// Whether it belongs to a `swarmlet run` without a command, which must be the only writer of its data.
     pub(crate) fn is_sole_writer(&self) -> bool {
         self.one_off_kind() == Some(OneOff::SOLE_RUN)
+    }
+
+    /// Whether it [loads a dump](crate::operations::loader).
+    #[must_use]
+    pub fn is_loader(&self) -> bool {
+        self.one_off_kind() == Some(OneOff::LOAD)
     }
 
     fn one_off_kind(&self) -> Option<&str> {

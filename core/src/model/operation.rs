@@ -28,6 +28,8 @@ pub struct Operation {
     pub since: Timestamp,
     /// When the manager that copies the data last showed that it is alive.
     pub renewed_at: Timestamp,
+    /// Whether no further job, step or `run` may begin on its volumes.
+    pub bars_work: bool,
     /// When the tasks were told to stop; zero before that.
     pub held_at: Timestamp,
     /// How long the tasks may be held before the operation is given up.
@@ -38,6 +40,10 @@ pub struct Operation {
     pub is_tidy: bool,
     /// Whether the target has got a complete copy.
     pub is_copied: bool,
+    /// For a restore: the [data](super::Volume::data) of the backup. `None` if other data begins.
+    pub data: Option<Timestamp>,
+    /// For a restore: the volume in which the target keeps the files that are replaced. `None` if it deletes them.
+    pub kept_as: Option<String>,
 }
 
 /// What an operation does.
@@ -49,6 +55,10 @@ pub enum OperationKind {
     Restore,
     /// Copies volumes to another node, which then owns them.
     Move,
+    /// Passes a dump to a running task. It stops no task, and only keeps other operations away.
+    Load,
+    /// Restores into a scratch volume, and removes that.
+    Verify,
 }
 
 /// The phases of an operation, in order.
@@ -86,6 +96,8 @@ pub struct OperationStep {
 pub enum OperationAction {
     /// The manager that copies the data is alive.
     Renew,
+    /// Lets no further work begin on the volumes.
+    BarWork,
     /// Stops the tasks.
     Hold,
     /// Records that all tasks have stopped.
@@ -107,6 +119,9 @@ pub enum OperationAction {
 impl Operation {
     /// The default of [`max_stop`](Self::max_stop). An hour copies 360 GB at 100 MB/s.
     pub const MAX_STOP: Duration = Duration::from_secs(3600);
+
+    /// How long the record of an ended operation stays, so that a driver that was cut off can still read the result.
+    pub(crate) const KEPT_FOR: Duration = Duration::from_secs(600);
 
     /// Whether it has not ended.
     #[must_use]
@@ -150,12 +165,22 @@ impl Operation {
     }
 }
 
+impl OperationKind {
+    /// Whether it stops the tasks of its volumes. The others succeed right after `Preparing`.
+    #[must_use]
+    pub fn stops_tasks(self) -> bool {
+        !matches!(self, Self::Load | Self::Verify)
+    }
+}
+
 impl fmt::Display for OperationKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Backup => "backup",
             Self::Restore => "restore",
             Self::Move => "move",
+            Self::Load => "load",
+            Self::Verify => "verification",
         })
     }
 }

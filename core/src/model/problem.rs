@@ -110,6 +110,8 @@ pub struct Impairment {
 impl Impairment {
     /// The duty of a node whose container network is missing or incomplete.
     pub const NETWORK: &str = "network";
+    /// The duty of a node that cannot use the kernel path.
+    pub const KERNEL_PATH: &str = "kernel-path";
 }
 
 /// Identifies a node for people.

@@ -2,6 +2,7 @@
 
 use super::certificate::{AcmeAccount, Certificate};
 use super::id::{DeploymentId, NodeId};
+use super::stored_image::SavedBlobs;
 use super::volume::Volume;
 
 /// What returns a running cluster to a backup, apart from the staged changes.
@@ -17,6 +18,8 @@ pub struct Restoration {
     pub account: Option<AcmeAccount>,
     /// Each one is added unless the cluster has a record of this name.
     pub certificates: Vec<Certificate>,
+    /// The blobs that the leader then fetches. Empty before schema 3.
+    pub blobs: Vec<SavedBlobs>,
 }
 
 /// The volumes that a cluster still has to fetch from the backup set from which it was restored on a new host.

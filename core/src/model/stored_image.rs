@@ -193,6 +193,17 @@ pub struct Blob {
     pub holders: Vec<NodeId>,
     /// A push keeps it until then, although nothing refers to it yet.
     pub leased_until: Timestamp,
+    /// After a restore, and until its next copy: the folder from which the leader fetches it. Empty before schema 3.
+    pub saved_in: String,
+}
+
+/// Blobs in a folder of backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SavedBlobs {
+    /// A [`Location`](super::Location).
+    pub folder: String,
+    /// Each is the name of a file there.
+    pub digests: Vec<Digest>,
 }
 
 /// A blob on the disk of a node.

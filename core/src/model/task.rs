@@ -70,6 +70,9 @@ pub struct Task {
     pub status: TaskStatus,
     /// Earlier restarts of its slot, and the earliest start time.
     pub restart: RestartHistory,
+    /// Why an operation on a volume has cut its work short. Its node stops it, and it then fails with this error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interruption: Option<String>,
     /// Whether an equal task on another node will replace it. It continues until the replacement runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moving: bool,
@@ -175,6 +178,16 @@ impl Task {
             RestartCondition::None => !self.is_live(),
         };
         self.desired <= TaskState::Running && !has_ended_for_good
+    }
+
+    /// The desired state that its node gets. An interrupted task stays a member of its slot, so that its end counts as a
+    /// failure.
+    #[must_use]
+    pub fn desired_of_node(&self) -> TaskState {
+        match self.interruption {
+            Some(_) => self.desired.max(TaskState::Shutdown),
+            None => self.desired,
+        }
     }
 
     /// Whether it counts as the current task of its slot: it has not been told to stop, and is not about to be. It

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::container::TaskSpec;
 use super::id::{NodeId, ServiceId};
+use super::last_backup::LastBackup;
 use super::mount::{Mount, MountKind};
 use super::service::{Service, ServiceSpec};
 use super::task::Task;
@@ -39,12 +40,25 @@ pub struct Volume {
     /// it. From then on, no task starts with another volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,
+    /// When its [data](Self::data) began, if that was not at `created_at`.
+    #[serde(skip)]
+    pub data_since: Option<Timestamp>,
+    /// `None` if its present data has had no backup since version 0.3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<LastBackup>,
 }
 
 impl Volume {
     /// The identity of a volume that was gone before its node could report it, or that a restored state doubts. No
     /// volume has it.
     pub const LOST: &str = "lost";
+
+    /// Names its data by the time at which that began. A move continues the data, and so does the restore of one of its
+    /// backups. Starting empty, choosing another copy and restoring anything else begin other data.
+    #[must_use]
+    pub fn data(&self) -> Timestamp {
+        self.data_since.unwrap_or(self.created_at)
+    }
 }
 
 impl Task {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::id::NodeId;
 use super::mount::VolumeDriver;
 use super::text::cut;
-use super::time::Version;
+use super::time::{Timestamp, Version};
 
 /// A named volume of an engine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -19,11 +19,29 @@ pub struct ReportedVolume {
     pub driver: u64,
     /// Whether its driver reaches the same data from every node.
     pub is_shared: bool,
+    /// What the cluster last told the node about this name; `None` if it has told nothing.
+    pub stamp: Option<VolumeStamp>,
+}
+
+/// Names the copy that tasks use. Nodes store it next to each copy, where it outlives the state of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeStamp {
+    /// When that copy's node got the volume.
+    pub since: Timestamp,
+    /// The identity of that copy.
+    pub identity: String,
+    /// Its host. The identifier of a node changes when the host joins again.
+    pub hostname: String,
 }
 
 impl ReportedVolume {
     /// The maximum length of a name and of an identity in bytes. A name is also the name of a directory.
     pub const MAX_TEXT_BYTES: usize = 255;
+
+    /// Whether its stamp says that tasks use this very copy.
+    pub(crate) fn is_stamped_as_used(&self) -> bool {
+        self.stamp.as_ref().is_some_and(|it| self.is(&it.identity))
+    }
 
     /// Whether this is the volume for which `identity` was recorded. If none could be recorded, the name must do.
     #[must_use]
@@ -124,6 +142,12 @@ impl VolumeList {
                 && names.insert(it.name.clone())
         });
         self.volumes.truncate(NodeVolumes::MAX);
+        for volume in &mut self.volumes {
+            let length = |it: &VolumeStamp| it.identity.len().max(it.hostname.len());
+            volume
+                .stamp
+                .take_if(|it| length(it) > ReportedVolume::MAX_TEXT_BYTES);
+        }
         self.is_partial |= self.volumes.len() < before;
         self.refused.truncate(NodeVolumes::MAX);
         for removal in &mut self.refused {

@@ -3,5 +3,6 @@
 pub mod condition;
 pub mod events;
 pub mod exec;
+pub mod findings;
 pub mod logs;
 pub mod notifications;

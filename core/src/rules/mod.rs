@@ -19,6 +19,7 @@ mod docker_socket;
 pub(crate) mod file;
 pub(crate) mod format_1;
 pub(crate) mod handover;
+mod marks;
 pub(crate) mod network;
 pub(crate) mod placement;
 pub(crate) mod private_ports;
@@ -30,6 +31,7 @@ pub(crate) mod sole_writer;
 mod tests;
 mod version;
 pub(crate) mod volume;
+pub(crate) mod work;
 
 pub(crate) use run::{STABLE_RUN, was_stable};
 
@@ -37,6 +39,9 @@ use crate::state::State;
 
 /// The schema that brought the gates of deployments, the handover of ports, and start-first as a default.
 pub(crate) const GATES: u32 = 3;
+
+/// The schema in which the records of volumes name their data and their last backup.
+pub(crate) const RECOVERY: u32 = 3;
 
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {

@@ -1,6 +1,6 @@
 //! Keeps tasks on the node that has the data of their volumes.
 
-use crate::model::{Node, NodeId, NodeState, ReportedVolume, Task, Volume};
+use crate::model::{Node, NodeId, NodeState, ReportedVolume, Task, Volume, VolumeStamp};
 use crate::state::State;
 
 /// Whether no other node has the data of the task's volumes.
@@ -28,6 +28,18 @@ pub(crate) fn heir<'a>(
     let mut heirs = copies
         .filter(|(node, copy)| node.description.hostname == volume.hostname && copy.is(identity));
     heirs.next().filter(|_| heirs.next().is_none())
+}
+
+/// The newest stamp on any copy of a volume.
+pub(crate) fn newest_stamp<'a>(state: &'a State, name: &str) -> Option<&'a VolumeStamp> {
+    let copies = state.copies_of(name);
+    let stamps = copies.filter_map(|(_, copy)| copy.stamp.as_ref());
+    stamps.max_by_key(|stamp| stamp.since)
+}
+
+/// Whether a stamp and a record name the same copy. The clone of a disk has the identity of its original.
+pub(crate) fn agree(stamp: &VolumeStamp, volume: &Volume) -> bool {
+    volume.identity.as_ref() == Some(&stamp.identity) && volume.hostname == stamp.hostname
 }
 
 /// Finds a task that may have a volume mounted.

@@ -97,6 +97,21 @@ pub const FEATURES: &[Feature] = &[
         is_used: |asked| matches!(asked, Asked::Command(Command::SetBackupSchedule { .. })),
     },
     Feature {
+        name: "`--backup-at` or `--backup-verify`",
+        schema: crate::rules::RECOVERY,
+        is_used: |asked| match asked {
+            Asked::Command(Command::SetBackupSchedule { schedule, .. }) => {
+                schedule.iter().any(|it| it.at.is_some() || it.verifies)
+            }
+            _ => false,
+        },
+    },
+    Feature {
+        name: "`cluster update --notify-ping`",
+        schema: crate::rules::RECOVERY,
+        is_used: |asked| matches!(asked, Asked::Command(Command::PutNotifier(it)) if it.ping.is_some()),
+    },
+    Feature {
         name: "a run of a job with triggers",
         schema: 2,
         is_used: |asked| matches!(asked, Asked::Command(Command::StepJob(_))),
@@ -176,6 +191,11 @@ pub const FEATURES: &[Feature] = &[
     LOCAL_PATHS,
     RESTORES,
     Feature {
+        name: "replacing the backup key",
+        schema: crate::rules::RECOVERY,
+        is_used: |asked| matches!(asked, Asked::Command(Command::ReplaceBackupKey(_))),
+    },
+    Feature {
         name: "storing images in the cluster",
         schema: 2,
         is_used: |asked| match asked {
@@ -195,6 +215,12 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     DEPLOYMENTS,
+    Feature {
+        name: "`x-backup` with `load`, `postgres` or `mariadb`",
+        schema: crate::rules::RECOVERY,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if spec.has_load_marks()),
+    },
+    RECOVERY,
     // Only managers see them. `apply` records neither gates nor former ports under an earlier schema.
     Feature {
         name: "the gates of deployments",
@@ -328,6 +354,30 @@ const RESTORES: Feature = Feature {
         )
     },
 };
+
+/// Only managers see these commands. A node that is to load a dump is checked by its operation.
+const RECOVERY: Feature = Feature {
+    name: "restoring a dump or verifying a backup",
+    schema: crate::rules::RECOVERY,
+    is_used: |asked| match asked {
+        Asked::Command(Command::BeginOperation(new)) => {
+            !new.kind.stops_tasks() || new.data.is_some() || new.kept_as.is_some()
+        }
+        _ => matches!(asked, Asked::Command(Command::NoteBackup(_))),
+    },
+};
+
+/// Whether the log may say which data and which backup a volume has, and may contain loads and verifications.
+#[must_use]
+pub fn tracks_data(state: &State) -> bool {
+    crate::rules::is_in_force(state, RECOVERY.schema)
+}
+
+/// Whether a node and all managers can make files of a dump.
+#[must_use]
+pub fn can_load(state: &State, node: &Node) -> bool {
+    tracks_data(state) && node.description.schema >= RECOVERY.schema
+}
 
 /// Whether the log may contain deployments.
 #[must_use]

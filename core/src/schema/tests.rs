@@ -247,6 +247,26 @@ fn the_kernel_path_waits_for_nodes_of_the_first_schema() {
 }
 
 #[test]
+fn load_commands_wait_for_nodes_of_the_second_schema() {
+    let mut world = World::new(2);
+    runs_schema(&mut world, 2, 2);
+    let is_allowed = |(mark, other): (&str, &str)| {
+        let mut service = spec("db", 1);
+        let labels = [("swarmlet.backup.data", mark), (other, "cat")];
+        service
+            .labels
+            .extend(labels.map(|it| (it.0.to_owned(), it.1.to_owned())));
+        super::check(&world.state, FEATURES, Asked::Service(&service)).is_ok()
+    };
+    let marks = [
+        ("dump:ls", "a"),
+        ("mariadb", "a"),
+        ("dump:ls", "swarmlet.backup-load.data"),
+    ];
+    assert_eq!(marks.map(is_allowed), [true, false, false]);
+}
+
+#[test]
 fn a_feature_waits_for_the_schema() {
     let later = [Feature {
         schema: Cluster::SCHEMA + 1,

@@ -161,6 +161,16 @@ impl State {
         self
     }
 
+    /// The state of a backup, with the newer key that has opened it. The schema does not matter: this state is only for a
+    /// new host, which is the only manager.
+    #[must_use]
+    pub fn with_backup_key(mut self, key: crate::model::BackupKey) -> Self {
+        if let Some(cluster) = &mut self.cluster {
+            Arc::make_mut(cluster).backup_key = Some(key);
+        }
+        self
+    }
+
     /// The last manager that recorded that it leads.
     #[must_use]
     pub fn leader(&self) -> Option<&Leader> {

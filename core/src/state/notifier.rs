@@ -13,7 +13,7 @@ impl State {
         self
     }
 
-    /// `None` while notifications are off.
+    /// `None` while notifications and pings are off.
     #[must_use]
     pub fn notifier(&self) -> Option<&Notifier> {
         self.notifier.as_deref()

@@ -30,6 +30,9 @@ pub fn for_node<'a>(
             .service(&task.service)
             .is_some_and(|it| it.spec.mode.is_job());
         let mut sent = Cow::Borrowed(task);
+        if task.desired_of_node() != task.desired {
+            sent.to_mut().desired = task.desired_of_node();
+        }
         for (index, container) in task.spec.containers.iter().enumerate() {
             let sidecar = container.sidecar.as_ref();
             let name = sidecar.map_or(task.service_name.as_str(), |it| &it.name);

@@ -96,7 +96,8 @@ impl Agent {
     pub(crate) fn assign(&mut self, tasks: Vec<Task>, now: Timestamp) {
         let known: Vec<TaskId> = tasks.iter().map(|task| task.id.clone()).collect();
         self.containers.retain(|id, _| known.contains(id));
-        for task in tasks {
+        for mut task in tasks {
+            task.desired = task.desired_of_node();
             let port = 20_000 + self.next_port;
             let container = self.containers.entry(task.id.clone()).or_insert_with(|| {
                 self.next_port = (self.next_port + 1) % 10_000;

@@ -80,11 +80,16 @@ impl Cluster {
 
     /// Three hosts without a swarm, with the image [`programs`](Image::programs).
     pub(crate) fn with_programs() -> Result<Self> {
+        Self::with_image(&Image::programs()?)
+    }
+
+    /// The same with another image of busy programs.
+    pub(crate) fn with_image(image: &Image) -> Result<Self> {
         // Before the hosts, which other tests can use meanwhile.
         let programs = PROGRAMS.lock().unwrap_or_else(PoisonError::into_inner);
         let mut cluster = Self::without_swarm()?;
         cluster._programs = Some(programs);
-        cluster.hosts.import(&Image::programs()?)?;
+        cluster.hosts.import(image)?;
         Ok(cluster)
     }
 

@@ -27,6 +27,7 @@ mod many_deployments;
 mod network;
 mod package;
 mod proxy_protocol;
+mod recovery;
 mod routes;
 mod six_nodes;
 mod stacks;

@@ -3,7 +3,7 @@
 //! The commands come from the pages, so an edited example is what runs ([`example`] has the format). One cluster serves
 //! all pages: the README creates it over SSH. [`reader`] lists what stands in for the outside world.
 
-mod example;
+pub(crate) mod example;
 mod reader;
 
 use std::{collections::BTreeSet, fs, path::Path};
@@ -48,10 +48,18 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/troubleshooting.md", RunsAfter(AS_IT_IS)),
     ("docs/operation.md", RunsAfter(AS_IT_IS)),
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
+    (
+        "docs/backup-storage.md",
+        DoesNotRun("begins with tables: `backup_key` of cli/tests/daemons replaces the key"),
+    ),
     ("docs/install.md", RunsAfter(NO_CLUSTER)),
     (
         "docs/compose.md#sidecars",
         DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
+    ),
+    (
+        "docs/notifications.md",
+        DoesNotRun("needs the reader's webhook: `notify` of the daemons' tests has a receiver"),
     ),
     (
         "docs/images.md",
@@ -85,8 +93,16 @@ const PAGES: &[(&str, Example)] = &[
         ),
     ),
     (
-        "docs/backups.md#back-up-a-volume",
+        "docs/volume-backups.md#back-up-a-volume",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
+    ),
+    (
+        "docs/dump-commands.md",
+        DoesNotRun("needs databases: `recovery` runs both named pairs"),
+    ),
+    (
+        "docs/emergencies.md",
+        DoesNotRun("destroys hosts: `recovery` runs each of its sections"),
     ),
     (
         "docs/reference.md",

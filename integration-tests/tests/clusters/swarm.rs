@@ -20,5 +20,6 @@ mod secrets;
 mod smoke;
 pub(crate) mod story;
 mod volume_guards;
+mod volume_losses;
 mod volume_reports;
 mod volumes;

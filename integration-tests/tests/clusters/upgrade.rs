@@ -17,7 +17,7 @@ const FORMAT_1: &str = "6c5eae19";
 /// The last release of version 0.1.0. From here on, hosts are upgraded one after the other.
 pub(crate) const FORMAT_2: &str = "7270d053";
 /// Version 0.2.0, the last release.
-const FORMAT_3: &str = "a314a1f3";
+pub(crate) const FORMAT_3: &str = "a314a1f3";
 
 /// Flags of `service create` that version 0.1.0 does not know.
 const NEW_FEATURE: &str = "--check-http /health --check-host example.com -p 83:80";

@@ -33,6 +33,8 @@ pub enum AwsError {
     NoRegion,
     #[error("invalid address or credentials for AWS: {0}")]
     Request(String),
+    #[error("{0}")]
+    PartSize(String),
     #[error("the answer of AWS has no valid {0}")]
     Malformed(String),
     #[error("{0} is not the role of an EC2 instance")]

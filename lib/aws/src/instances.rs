@@ -23,23 +23,21 @@ pub struct Group {
 impl Client {
     /// Whether an instance is gone for good. EC2 forgets an instance about an hour after its termination.
     pub async fn is_terminated(&self, instance: &str) -> Result<bool> {
-        match self.describe(instance).await {
-            Err(error) if error.is("InvalidInstanceID.NotFound") => Ok(true),
-            answer => Ok(answer?
-                .all("instanceState/name")
-                .iter()
-                .all(|state| ["shutting-down", "terminated"].contains(&state.as_str()))),
-        }
+        let state = self.state_of(instance).await?;
+        Ok(state.is_none_or(|state| state == "shutting-down" || state == "terminated"))
     }
 
     /// Whether an instance has been terminated completely. One that is shutting down may still write.
     pub async fn has_ended(&self, instance: &str) -> Result<bool> {
+        let state = self.state_of(instance).await?;
+        Ok(state.is_none_or(|state| state == "terminated"))
+    }
+
+    /// `None` if EC2 has forgotten the instance, or does not know it yet.
+    pub(crate) async fn state_of(&self, instance: &str) -> Result<Option<String>> {
         match self.describe(instance).await {
-            Err(error) if error.is("InvalidInstanceID.NotFound") => Ok(true),
-            answer => Ok(answer?
-                .all("instanceState/name")
-                .iter()
-                .all(|state| state == "terminated")),
+            Err(error) if error.is("InvalidInstanceID.NotFound") => Ok(None),
+            answer => Ok(answer?.all("instanceState/name").pop()),
         }
     }
 

@@ -3,6 +3,7 @@
 //! `cli/src/host/aws/recover.rs` has the design.
 
 use serde_json::json;
+use time::OffsetDateTime;
 
 use crate::client::{Call, Client, text};
 use crate::error::{AwsError, Result};
@@ -11,12 +12,15 @@ use crate::record::{ClusterName, ClusterRecord, SSM};
 /// Each claim stands for one terminated host, and a group replaces a host that does not join once an hour.
 const MAX_CLAIMS: u32 = 1000;
 
+/// EC2 is eventually consistent, and may deny a new instance for a few minutes. It forgets one an hour after its end.
+const KNOWN_AFTER_S: f64 = 300.0;
+
 impl Client {
     /// Whether EC2 confirms that all managers of a record have ended. A manager outside EC2 may still run.
-    pub async fn has_lost_all(&self, record: &ClusterRecord) -> Result<bool> {
+    pub async fn has_lost_all(&self, name: &ClusterName, record: &ClusterRecord) -> Result<bool> {
         for manager in &record.managers {
             match &manager.instance {
-                Some(instance) if self.has_ended(instance).await? => {}
+                Some(instance) if self.is_gone(instance, &name.parameter()).await? => {}
                 _ => return Ok(false),
             }
         }
@@ -33,12 +37,26 @@ impl Client {
     ) -> Result<String> {
         let claims = format!("{}/restores/{}", name.parameter(), record.epoch());
         for number in 1..=MAX_CLAIMS {
-            let holder = self.claim(&format!("{claims}-{number}"), own).await?;
-            if holder == own || !self.has_ended(&holder).await? {
+            let claim = format!("{claims}-{number}");
+            let holder = self.claim(&claim, own).await?;
+            if holder == own || !self.is_gone(&holder, &claim).await? {
                 return Ok(holder);
             }
         }
         Err(AwsError::malformed("list of claims"))
+    }
+
+    /// Whether an instance that this parameter names has ended.
+    async fn is_gone(&self, instance: &str, parameter: &str) -> Result<bool> {
+        if let Some(state) = self.state_of(instance).await? {
+            return Ok(state == "terminated");
+        }
+        let body = json!({"Name": parameter});
+        let answer = self.json(Call::json(SSM, "GetParameter", &body)).await?;
+        let written_s = answer["Parameter"]["LastModifiedDate"].as_f64();
+        let written_s = written_s.ok_or_else(|| AwsError::malformed("LastModifiedDate"))?;
+        let now_s = (self.now() - OffsetDateTime::UNIX_EPOCH).as_seconds_f64();
+        Ok(now_s - written_s >= KNOWN_AFTER_S)
     }
 
     /// Creates a parameter unless it exists, and returns its value.
@@ -66,12 +84,21 @@ impl Client {
     /// Stores the backup key under the cluster's KMS key. The default key of SSM would not do: it decrypts for every
     /// role that may read parameters. SSM keeps the key of an earlier cluster as an earlier version.
     pub async fn store_backup_key(&self, name: &ClusterName, key: &str) -> Result<()> {
-        let body = json!({
-            "Name": name.key_parameter(), "Type": "SecureString", "KeyId": name.kms_alias(),
-            "Value": key, "Overwrite": true,
-        });
-        let stored = self.json(Call::json(SSM, "PutParameter", &body)).await;
-        stored.map(drop)
+        let put = |tier: &str| {
+            let body = json!({
+                "Name": name.key_parameter(), "Type": "SecureString", "KeyId": name.kms_alias(),
+                "Value": key, "Overwrite": true, "Tier": tier,
+            });
+            Call::json(SSM, "PutParameter", &body)
+        };
+        // The account's default may be the advanced tier, which is billed and needs another permission.
+        match self.json(put("Standard")).await {
+            // A user has created the parameter in that tier, from which there is no way back.
+            Err(error) if error.is("ValidationException") => {
+                self.json(put("Advanced")).await.map(drop)
+            }
+            stored => stored.map(drop),
+        }
     }
 
     async fn read(&self, parameter: &str) -> Result<String> {

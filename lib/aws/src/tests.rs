@@ -387,3 +387,39 @@ async fn a_deployment_skips_a_manager_whose_agent_is_silent() {
         [2, 1]
     );
 }
+
+#[tokio::test]
+async fn an_instance_that_ec2_does_not_know_yet_is_not_taken_for_lost() {
+    let (aws, client, own) = start();
+    let manager = RecordedManager {
+        address: (Ipv4Addr::LOCALHOST, 1).into(),
+        instance: Some("i-new".to_owned()),
+    };
+    let name = "prod".parse().unwrap();
+    let record = ClusterRecord::first([0; 32], manager);
+    client.claim_cluster(&name, &record).await.unwrap();
+    client.claim_restore(&name, &record, "i-new").await.unwrap();
+    for (later_s, is_lost, holder) in [
+        (0, false, "i-new"),
+        (200, false, "i-new"),
+        (400, true, own.as_str()),
+    ] {
+        aws.account().ahead_s = later_s;
+        assert_eq!(client.has_lost_all(&name, &record).await.unwrap(), is_lost);
+        assert_eq!(
+            client.claim_restore(&name, &record, &own).await.unwrap(),
+            holder
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_backup_key_is_a_standard_parameter_unless_a_user_has_made_an_advanced_one() {
+    let (aws, client, _) = start();
+    let name: ClusterName = "prod".parse().unwrap();
+    client.store_backup_key(&name, "first").await.unwrap();
+    assert!(aws.account().advanced.is_empty());
+    aws.account().advanced.insert(name.key_parameter());
+    client.store_backup_key(&name, "second").await.unwrap();
+    assert_eq!(client.backup_key(&name).await.unwrap().unwrap(), "second");
+}

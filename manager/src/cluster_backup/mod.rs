@@ -12,7 +12,7 @@
 //! # Invariants
 //!
 //! - Nothing changes before the whole backup has been authenticated and decoded.
-//! - The backup key never leaves a manager, except on the local socket. Workers never see it.
+//! - The backup key leaves the managers only on the local socket, and for the group's parameter. Workers never see it.
 //! - A restore does only what its dry run has listed, if the user confirmed that list.
 //!
 //! # Failures
@@ -32,8 +32,10 @@
 
 mod open;
 mod relay;
+mod rotation;
 mod sealed;
 
 pub use open::{Backup, BackupSource};
 pub(crate) use relay::{Relay, RestoresService};
+pub(crate) use rotation::repair_parameter;
 pub(crate) use sealed::{key, write};

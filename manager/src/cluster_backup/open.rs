@@ -7,13 +7,14 @@ use std::time::SystemTime;
 
 use swarmlet_archive::sealed::{Error, Key, Kind, Reader};
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_sets::{self, BackupSet, Item};
+use swarmlet_core::backup_sets::{self, BackupSet, History, Item};
 use swarmlet_core::model::{ClusterId, Location, Timestamp};
 use swarmlet_core::state::State;
 use tonic::Status;
 use zeroize::Zeroizing;
 
 use crate::status::chain;
+use crate::volumes::lacks_load;
 
 /// Where a backup is.
 pub enum BackupSource {
@@ -32,12 +33,14 @@ pub struct Backup {
     pub time: Timestamp,
     /// The set that contains it, if it was found below a prefix.
     pub set: Option<Location>,
+    /// Its file or object, unless the client has sent it.
+    pub(crate) object: Option<Location>,
     /// The location that the user gave, if it is a set or a prefix.
     pub(crate) prefix: Option<Location>,
     /// The time of the newest backup of each volume below the prefix.
     pub(crate) volumes: BTreeMap<String, Timestamp>,
-    /// The volumes whose newest backup is a dump. Only a user knows the command that loads it.
-    pub dumps: Vec<String>,
+    /// By volume: a backup that only a user can restore or choose, with the command.
+    pub manual: BTreeMap<String, String>,
 }
 
 /// Why a backup cannot be opened.
@@ -93,7 +96,9 @@ impl Backup {
             Location::Bucket { .. } => backup_sets::names_object(&given),
         };
         if is_one {
-            return Self::read(store.get(&given).await?.blocking(), key).await;
+            let mut backup = Self::read(store.get(&given).await?.blocking(), key).await?;
+            backup.object = Some(given);
+            return Ok(backup);
         }
         let sets = store.sets(&given).await?;
         let mut failure = Unopened::Other(format!(
@@ -105,11 +110,11 @@ impl Backup {
             match Self::read(download.blocking(), key).await {
                 Ok(mut backup) => {
                     backup.set = Some(set.location.clone());
+                    backup.object = Some(set.location.join(&Item::Cluster.name()));
                     backup.prefix = Some(given);
                     // A running cluster keeps the data of its volumes.
                     if own.is_none() {
-                        let sets = sets.iter().filter(|other| other.cluster == set.cluster);
-                        backup.add_volumes(sets.collect(), &store, key).await?;
+                        backup.add_volumes(&sets, &set.cluster, &store, key).await?;
                     }
                     return Ok(backup);
                 }
@@ -125,26 +130,49 @@ impl Backup {
     /// A set that a command made has one object, so the newest backup of a volume may be in another set than the state.
     async fn add_volumes(
         &mut self,
-        sets: Vec<&BackupSet>,
+        sets: &[BackupSet],
+        cluster: &str,
         store: &Store,
         key: &Key,
     ) -> Result<(), Unopened> {
         let names: Vec<String> = self.state.volumes().map(|it| it.name.clone()).collect();
         for name in names {
-            let item = Item::Volume(name.clone());
-            let Some(set) = sets.iter().rfind(|set| set.items.contains_key(&item)) else {
+            let history = History::new(sets, cluster, &name, self.state.volume(&name));
+            let prefix = self.prefix.as_ref().filter(|it| it.is_bucket());
+            let prefix = prefix.map(|it| format!(" {it}")).unwrap_or_default();
+            let restore = format!("swarmlet volume restore {name}{prefix}");
+            let Some(saved) = history.of_present_data() else {
+                let why = format!(
+                    "only other data of this name has a backup, which `{restore}` restores"
+                );
+                self.manual
+                    .extend(history.all().next().map(|_| (name, why)));
                 continue;
             };
-            let input = store.get(&set.location.join(&item.name())).await?;
-            let (input, key) = (input.blocking(), key.clone());
-            // Damage is reported when the volume is restored. It must not keep the other services away.
-            let is_dump = tokio::task::spawn_blocking(move || {
-                Reader::open(input, &key).is_ok_and(|reader| reader.header().kind == Kind::Dump)
+            let (input, key) = (store.get(&saved.location).await?.blocking(), key.clone());
+            let header = tokio::task::spawn_blocking(move || {
+                Reader::open(input, &key).map(|reader| reader.header().clone())
             });
-            if is_dump.await.unwrap_or(false) {
-                self.dumps.push(name);
+            // Damage is reported when the volume is restored. It must not keep the other services away.
+            if matches!(header.await, Ok(Ok(header)) if lacks_load(&self.state, &header)) {
+                let why = format!(
+                    "its backup is a dump without a load command: run `{restore} --load-with COMMAND`"
+                );
+                self.manual.insert(name, why);
             } else {
-                self.volumes.insert(name, set.time);
+                let other = history
+                    .candidates()
+                    .into_iter()
+                    .find(|it| it.set != saved.set);
+                let other = other.map(|it| (it, "other data of this name"));
+                let larger = history
+                    .larger_than(saved)
+                    .map(|it| (it, "an earlier backup of more than twice the size"));
+                if let Some((other, what)) = larger.or(other) {
+                    let remark = format!("`{restore} --set {}` restores {what}", other.set_name());
+                    self.manual.insert(name.clone(), remark);
+                }
+                self.volumes.insert(name, saved.set);
             }
         }
         Ok(())
@@ -176,12 +204,13 @@ impl Backup {
         let age = header.time.duration_since(SystemTime::UNIX_EPOCH);
         let time_ms = age.map_or(0, |age| age.as_millis());
         Ok(Self {
-            state,
+            state: super::sealed::with_newest_key(state, key),
             time: Timestamp(u64::try_from(time_ms).unwrap_or(u64::MAX)),
             set: None,
+            object: None,
             prefix: None,
             volumes: BTreeMap::new(),
-            dumps: Vec::new(),
+            manual: BTreeMap::new(),
         })
     }
 

@@ -75,6 +75,9 @@ fn is_passing(error: &Status) -> bool {
 
 impl RestoresService {
     async fn propose(&self, command: Command) -> Result<bool, Status> {
+        if let Command::ReplaceBackupKey(key) = command {
+            return self.replace_key(key).await;
+        }
         if schema::is_early(&self.raft.state(), self.features, Asked::Command(&command)) {
             return Err(Status::failed_precondition(
                 "a restore needs this version of swarmlet on every manager: finish the upgrade first",
@@ -96,6 +99,7 @@ impl Restores for RestoresService {
         let is_expected = matches!(
             command,
             Command::ShowBackupKey
+                | Command::ReplaceBackupKey(_)
                 | Command::StageChange { .. }
                 | Command::DiscardStaged { .. }
                 | Command::Restore(_)

@@ -1,7 +1,7 @@
 //! The backup key, and the state as a sealed backup.
 //!
-//! The key is derived from the root key, like the join secrets. That reveals nothing new, because a backup contains the
-//! root key. The state therefore stores no second secret, and every copy of a cluster, however old, has the same key.
+//! The first key is derived from the root key, like the join secrets. That reveals nothing new, because a backup contains
+//! the root key. Later keys are random, and are in the state: see `rotation.rs`.
 
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use bech32::{Bech32, Hrp};
 use ring::hmac;
 use swarmlet_archive::sealed::{Header, Key, Kind, Summary, Writer};
+use swarmlet_core::model::BackupKey;
 use swarmlet_core::state::State;
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -23,7 +24,23 @@ use crate::status;
 /// This manager has not received the state yet.
 pub(crate) fn key(state: &State) -> Result<Key, Status> {
     let cluster = state.cluster().ok_or_else(status::not_leader)?;
-    Ok(derive(&cluster.root_ca.key))
+    let Some(key) = &cluster.backup_key else {
+        return Ok(derive(&cluster.root_ca.key));
+    };
+    let key = key.text.parse();
+    key.map_err(|_| Status::internal("the cluster's state has an invalid backup key"))
+}
+
+/// Gives the state of a backup the key that has opened it, if that one is newer. Otherwise, a cluster that is restored
+/// from an older backup would write with a replaced key, and could not open later backups of volumes.
+pub(super) fn with_newest_key(state: State, given: &Key) -> State {
+    match key(&state) {
+        Ok(own) if !own.opens(given) => {
+            let text = given.succeeding(&own).to_text().to_string();
+            state.with_backup_key(BackupKey { text })
+        }
+        _ => state,
+    }
 }
 
 /// Changing this function would lock every cluster out of its backups.
@@ -51,7 +68,9 @@ pub(crate) fn write<W: Write>(state: &State, output: W) -> io::Result<(W, Summar
         time: SystemTime::UNIX_EPOCH + Duration::from_millis(crate::clock::now().0),
         labels: [].into(),
     };
-    let mut writer = Writer::new(output, &derive(&cluster.root_ca.key), &header)?;
+    // The key of this very state, so that no backup contains a newer key than the one that opens it.
+    let key = key(state).map_err(|status| io::Error::other(status.message()))?;
+    let mut writer = Writer::new(output, &key, &header)?;
     writer.write_all(&Zeroizing::new(swarmlet_proto::encode_snapshot(state)))?;
     writer.finish()
 }

@@ -414,7 +414,11 @@ impl Control for ControlService {
         request: Request<v1::ListVolumesRequest>,
     ) -> Answer<v1::ListVolumesResponse> {
         let state = readable(&self.raft, &request).await?;
+        let name = request.get_ref().name.as_ref();
+        let active = state.operations().filter(|it| it.is_active());
+        let (operations, loads): (Vec<_>, Vec<_>) = active.partition(|it| it.kind.stops_tasks());
         Ok(Response::new(v1::ListVolumesResponse {
+            backup_advice: name.and_then(|it| swarmlet_core::volumes::backup_advice(&state, it)),
             version: state.version().0,
             volumes: match &request.get_ref().name {
                 None => state.volumes().map(Into::into).collect(),
@@ -424,11 +428,8 @@ impl Control for ControlService {
                 None => state.all_node_volumes().map(Into::into).collect(),
                 Some(_) => Vec::new(),
             },
-            operations: state
-                .operations()
-                .filter(|it| it.is_active())
-                .map(Into::into)
-                .collect(),
+            operations: operations.into_iter().map(Into::into).collect(),
+            loads: loads.into_iter().map(Into::into).collect(),
         }))
     }
 

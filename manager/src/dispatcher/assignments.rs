@@ -34,7 +34,7 @@ struct Key {
 impl Key {
     fn of(task: &Task) -> Self {
         Self {
-            desired: task.desired,
+            desired: task.desired_of_node(),
             restart: task.restart,
             draining: task.draining,
             volume_identities: task.volume_identities.clone(),

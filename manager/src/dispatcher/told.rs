@@ -24,7 +24,7 @@ pub(super) struct Told {
     spec: Option<v1::NodeSpec>,
     tasks: Mark,
     sent: Sent,
-    removals: Vec<v1::VolumeRemoval>,
+    volumes: v1::VolumeRemovals,
     common: Common,
 }
 
@@ -51,10 +51,10 @@ impl Told {
             spec: Some((&itself.spec).into()),
             tasks: state.mark_on(node),
             sent,
-            removals: Vec::new(),
+            volumes: v1::VolumeRemovals::default(),
             common,
         };
-        messages.extend(told.new_removals(state));
+        messages.extend(told.volume_news(state));
         Ok((told, messages))
     }
 
@@ -76,7 +76,7 @@ impl Told {
             let changes = self.sent.changes(state, &self.node);
             news.extend(changes.into_iter().map(To::Assignments));
         }
-        news.extend(self.new_removals(state));
+        news.extend(self.volume_news(state));
         let before = std::mem::replace(&mut self.common, common.clone());
         if !Arc::ptr_eq(&before.table, &common.table) {
             news.push(To::Table((*common.table).clone()));
@@ -93,13 +93,17 @@ impl Told {
         Ok(news)
     }
 
-    /// The volumes that the node is to remove, if the list has changed.
-    fn new_removals(&mut self, state: &State) -> Option<To> {
+    /// The volumes that the node is to remove or to stamp, if they have changed.
+    fn volume_news(&mut self, state: &State) -> Option<To> {
         let pending = state.node_volumes(&self.node)?.pending_removals();
-        let removals: Vec<v1::VolumeRemoval> = pending.map(Into::into).collect();
-        (removals != self.removals).then(|| {
-            self.removals.clone_from(&removals);
-            To::VolumeRemovals(v1::VolumeRemovals { removals })
+        let stamps = swarmlet_core::volumes::stamps_due(state, &self.node);
+        let wanted = v1::VolumeRemovals {
+            removals: pending.map(Into::into).collect(),
+            stamps: stamps.iter().map(Into::into).collect(),
+        };
+        (wanted != self.volumes).then(|| {
+            self.volumes.clone_from(&wanted);
+            To::VolumeRemovals(wanted)
         })
     }
 }

@@ -48,6 +48,11 @@ impl BlobData for ImageStore {
         if !images::may_fetch(&self.raft.state(), &node, &digest) {
             return Err(Status::permission_denied("no task of this node needs it"));
         }
+        if images::backups::returning(&self.raft.state(), &digest).is_some() {
+            return Err(Status::unavailable(
+                "it has not returned from the backup yet",
+            ));
+        }
         let bytes = self.raft.state().blob(&digest).map_or(0, |blob| blob.bytes);
         let holders = self.holders(&digest);
         let copied = self.copy((&digest, bytes), &holders, &node);
@@ -115,9 +120,28 @@ impl ImageStore {
         blobs.map(|blob| (blob.digest, blob.bytes)).collect()
     }
 
+    /// Finds a holder to read a blob from, and the size of its file. A body cannot change its source, so the holder
+    /// verifies its file first.
+    pub(super) async fn intact_holder(&self, digest: &Digest) -> Result<(NodeLink, u64)> {
+        let mut failure = Status::not_found("every copy is damaged: push the image again");
+        for source in self.sources(&self.holders(digest))? {
+            let checked = async {
+                let mut node = self.connect(&source).await?;
+                let has = node.ask(Kind::Check(digest.to_string())).await?;
+                Ok::<_, Status>(has.is_complete.then_some((node, has.bytes)))
+            };
+            match checked.await {
+                Ok(Some(found)) => return Ok(found),
+                Ok(None) => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
     /// Finds the first holder of a new blob. Every manager tries the same nodes first, so a repeated push finds what an
     /// interrupted one has left.
-    async fn first_holder(
+    pub(super) async fn first_holder(
         &self,
         digest: &Digest,
         bytes: u64,
@@ -178,21 +202,8 @@ async fn download(store: ImageStore, mut client: Link) -> Result<()> {
     let asked = client.input.message::<v1::BlobPart>().await;
     let digest = digest(&asked.map_err(|error| blame(CLIENT, &error))?.digest)?;
     is_current(&store.raft, &store.dialer).await;
-    let mut failure = Status::not_found("every copy is damaged: push the image again");
-    for source in store.sources(&store.holders(&digest))? {
-        // A body cannot change its source, so the holder verifies its file first.
-        let checked = async {
-            let mut node = store.connect(&source).await?;
-            let has = node.ask(Kind::Check(digest.to_string())).await?;
-            Ok::<_, Status>(has.is_complete.then_some(node))
-        };
-        match checked.await {
-            Ok(Some(mut node)) => return node.pour(&digest, &client.output).await,
-            Ok(None) => {}
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
+    let (mut node, _) = store.intact_holder(&digest).await?;
+    node.pour(&digest, &client.output).await
 }
 
 fn caller<T>(request: &Request<T>) -> Result<NodeId> {

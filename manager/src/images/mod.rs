@@ -1,13 +1,16 @@
 //! Carries out pushes, copies and fetches of blobs. `core/src/data/images/mod.rs` has the design.
 //!
 //! The leader answers the calls about names (`service.rs`) and keeps the copies (`keeper.rs`). Any manager moves data
-//! (`data.rs`), always by one function: `copy` in `transfer.rs`.
+//! (`data.rs`), always by one function: `copy` in `transfer.rs`. `saving.rs` and `returning.rs` connect them with backups.
 
 mod data;
 mod keeper;
+mod returning;
+mod saving;
 mod service;
 mod transfer;
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
@@ -23,6 +26,7 @@ use crate::bulk::BulkService;
 use crate::dialer::Dialer;
 use crate::raft::Raft;
 use crate::{propose, status};
+pub(crate) use returning::Memory;
 
 /// How long a manager looks for a leader to record a copy, and the pause between two attempts.
 const RECORD_WAIT: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(200));
@@ -38,6 +42,7 @@ pub(crate) struct ImageStore {
     pub(crate) bulk: BulkService,
     pub(crate) features: &'static [Feature],
     pub(crate) stop: CancellationToken,
+    pub(crate) memory: Arc<Mutex<Memory>>,
 }
 
 impl ImageStore {

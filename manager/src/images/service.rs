@@ -90,7 +90,7 @@ impl Images for ImageStore {
         request: Request<v1::ListImagesRequest>,
     ) -> Result<Response<v1::ImageList>> {
         let state = readable(&self.raft, &request).await?;
-        Ok(Response::new(list(&state)))
+        Ok(Response::new(list(&state, self.pending(&state))))
     }
 
     async fn remove_image(
@@ -169,8 +169,10 @@ fn check_room(listings: &[Listing<'_>], bytes: u64) -> Result<()> {
     }
 }
 
-fn list(state: &State) -> v1::ImageList {
+fn list(state: &State, returning: BTreeMap<String, String>) -> v1::ImageList {
     let (pinned, mut others) = (state.pinned_images(), state.needed_blobs());
+    let mut dispensable = &others - &images::backups::blobs_in_use(state);
+    dispensable.retain(|digest| images::copies_of(state, [*digest].into_iter()) == 0);
     let mut all: Vec<&StoredImage> = state.images().collect();
     all.sort_by_key(|image| (image.name.clone(), Reverse(image.pushed_at)));
     let mut listed = Vec::new();
@@ -189,6 +191,8 @@ fn list(state: &State) -> v1::ImageList {
     }
     v1::ImageList {
         images: listed,
+        returning,
+        dispensable_blobs: dispensable.iter().map(Digest::to_string).collect(),
         problems: images::problems(state),
         other_blobs: others.iter().map(Digest::to_string).collect(),
     }

@@ -79,6 +79,21 @@ impl NodeLink {
         Ok(tokio::try_join!(relay, reply)?.1.bytes)
     }
 
+    /// Lends a whole blob of the node to code that blocks.
+    pub(super) async fn read_with<T: Send + 'static>(
+        mut self,
+        digest: &Digest,
+        read: impl FnOnce(&mut bulk::Reader) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let _guard = self.link.guard();
+        self.send(part(digest, 0)).await?;
+        let result = self.link.input.read_with(read).await;
+        result.map_err(|error| match bulk::is_broken(&error) {
+            true => blame(&self.hostname, &error),
+            false => Status::unavailable(error.to_string()),
+        })
+    }
+
     /// Passes a whole blob of the node on.
     pub(super) async fn pour(&mut self, digest: &Digest, to: &Outlet) -> Result<()> {
         self.send(part(digest, 0)).await?;

@@ -1,4 +1,4 @@
-//! Posts notifications to the URL of `cluster update --notify`, while this manager leads.
+//! Posts notifications to the URL of `cluster update --notify`, and pings that of `--notify-ping`, while this manager leads.
 //!
 //! `core::notifications` has the design and all decisions. `webhook` has the message and the request, and `service` the
 //! calls of users. This loop is separate from the control loop, which never waits for a network.
@@ -13,7 +13,8 @@ use swarmlet_core::events::{Begin, Event, Kind};
 use swarmlet_core::model::{Notifier, OperationKind, Version};
 use swarmlet_core::notifications::{self, LOOK_BACK};
 use swarmlet_core::state::State;
-use tokio::time::sleep;
+use swarmlet_http_client::HttpClient;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::leads;
@@ -24,22 +25,46 @@ pub(crate) use service::NotificationsService;
 /// Time between two looks at the state.
 const ROUND: Duration = Duration::from_secs(1);
 
+/// The same while the state does not change. Findings then only grow older.
+const IDLE_ROUND: Duration = Duration::from_secs(10);
+
+/// Time between two pings, which is the shortest period of common receivers.
+const PING: Duration = Duration::from_secs(60);
+
 /// How often a change is repeated after another one came first. Only the loop, backups and users write.
 const MAX_CONFLICTS: usize = 20;
 
 pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
     let work = async {
-        let mut cursor = None;
+        let (mut cursor, mut looked, mut pinged) = (None, None, None);
+        // It reads the host's trusted roots only once.
+        let client = HttpClient::default();
         loop {
             sleep(ROUND).await;
-            if !leads(&raft) || raft.state().notifier().is_none() {
+            let state = raft.state();
+            let notifier = state.notifier().filter(|_| leads(&raft));
+            if notifier.is_none_or(|it| it.ping.is_none()) {
+                pinged = None;
+            } else if pinged.is_none_or(|at: Instant| at.elapsed() + ROUND >= PING) {
+                pinged = ping(&raft, &client).await;
+            }
+            let Some(notifier) = notifier.filter(|it| it.is_on()) else {
                 cursor = None;
+                continue;
+            };
+            let is_seen = |(version, at): (Version, Instant)| {
+                version == state.version() && at.elapsed() < IDLE_ROUND
+            };
+            if looked.is_some_and(is_seen) && !notifications::is_due(notifier, raft.now()) {
                 continue;
             }
             let begin = || raft.begin_events(Begin::Since(raft.now().before(LOOK_BACK)));
-            if let Err(refused) = round(&raft, cursor.get_or_insert_with(begin)).await {
+            match round(&raft, cursor.get_or_insert_with(begin)).await {
+                Ok(()) => looked = Some((state.version(), Instant::now())),
                 // The next round decides again.
-                tracing::debug!(?refused, "a change of notifications was not written");
+                Err(refused) => {
+                    tracing::debug!(?refused, "a change of notifications was not written")
+                }
             }
         }
     };
@@ -63,10 +88,28 @@ pub(crate) async fn failed(raft: &Raft, kind: OperationKind, what: &str, reason:
     }
 }
 
+/// Sends a ping, and returns when it began. `None` unless a quorum confirms that this manager leads.
+async fn ping(raft: &Raft, client: &HttpClient) -> Option<Instant> {
+    let state = raft.linearizable().await.ok()?;
+    let (url, began) = (&state.notifier()?.ping.as_ref()?.url, Instant::now());
+    let error = webhook::ping(client, url).await.err().unwrap_or_default();
+    let recorded = edit(raft, |notifier, _| {
+        if let Some(ping) = notifier.ping.as_mut().filter(|it| it.url == *url) {
+            ping.error.clone_from(&error);
+        }
+    });
+    // If the log refuses this result, it gets that of the next ping.
+    drop(recorded.await);
+    Some(began)
+}
+
 /// `cursor` is the last log entry whose events are recorded.
 async fn round(raft: &Raft, cursor: &mut Version) -> Result<(), Refused> {
     let (events, read) = service_events(raft, *cursor);
     let begun = edit(raft, |notifier, state| {
+        if !notifier.is_on() {
+            return None;
+        }
         notifications::observe(notifier, state, &events, raft.now());
         let message = notifications::begin(notifier, raft.now())?;
         Some((notifier.url.clone(), message))
@@ -104,7 +147,7 @@ fn service_events(raft: &Raft, mut cursor: Version) -> (Vec<Event>, Version) {
     }
 }
 
-/// Changes the record, and returns once the change is in the log. `None` if notifications are off.
+/// Changes the record, and returns once the change is in the log. `None` if there is no record.
 async fn edit<T>(
     raft: &Raft,
     change: impl Fn(&mut Notifier, &State) -> T,

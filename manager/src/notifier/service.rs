@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::notifications;
+use swarmlet_core::model::{Content, Notifier, NotifierPing};
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
+use swarmlet_core::{findings, notifications};
+use swarmlet_http_client::HttpClient;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::notifications_server::Notifications;
 use tonic::{Request, Response, Status};
@@ -22,6 +24,35 @@ pub(crate) struct NotificationsService {
 }
 
 impl NotificationsService {
+    /// Changes the record, or creates it.
+    async fn configure(
+        &self,
+        change: impl Fn(&mut Notifier),
+    ) -> Result<Response<v1::NotifierStatus>, Status> {
+        let mut conflicts = 0;
+        loop {
+            let state = self.state().await?;
+            let before = state.notifier().cloned().unwrap_or_default();
+            let mut notifier = before.clone();
+            change(&mut notifier);
+            if notifier == before {
+                return Ok(shown(&state));
+            }
+            let is_new =
+                state.notifier().is_none() || (before.ping.is_none() && notifier.ping.is_some());
+            let command = Command::PutNotifier(Box::new(notifier));
+            if is_new {
+                schema::check(&state, self.features, Asked::Command(&command))
+                    .map_err(|error| status::of_feature(&error))?;
+            }
+            match propose::one(&self.raft, command).await {
+                Ok(_) => return Ok(shown(&self.raft.state())),
+                Err(Refused::OutOfSequence(_)) if conflicts < MAX_CONFLICTS => conflicts += 1,
+                Err(refused) => return Err(refused.into()),
+            }
+        }
+    }
+
     async fn state(&self) -> Result<Arc<State>, Status> {
         let state = self.raft.linearizable().await;
         state.map_err(|error| status::of_read(&error))
@@ -36,31 +67,45 @@ impl Notifications for NotificationsService {
     ) -> Result<Response<v1::NotifierStatus>, Status> {
         let url = match request.into_inner().url {
             Some(url) => {
-                webhook::parse(&url.data).map_err(Status::invalid_argument)?;
+                webhook::parse("--notify", &url.data).map_err(Status::invalid_argument)?;
                 String::from_utf8_lossy(&url.data).into_owned()
             }
             None => String::new(),
         };
-        let mut conflicts = 0;
-        loop {
-            let state = self.state().await?;
-            let before = state.notifier().cloned().unwrap_or_default();
-            let mut notifier = before.clone();
-            notifications::set_url(&mut notifier, &url, self.raft.now());
-            if notifier == before {
-                return Ok(shown(&state));
-            }
-            let command = Command::PutNotifier(Box::new(notifier));
-            if state.notifier().is_none() {
-                schema::check(&state, self.features, Asked::Command(&command))
-                    .map_err(|error| status::of_feature(&error))?;
-            }
-            match propose::one(&self.raft, command).await {
-                Ok(_) => return Ok(shown(&self.raft.state())),
-                Err(Refused::OutOfSequence(_)) if conflicts < MAX_CONFLICTS => conflicts += 1,
-                Err(refused) => return Err(refused.into()),
-            }
+        self.configure(|it| notifications::set_url(it, &url, self.raft.now()))
+            .await
+    }
+
+    async fn set_ping_url(
+        &self,
+        request: Request<v1::SetNotifyUrlRequest>,
+    ) -> Result<Response<v1::NotifierStatus>, Status> {
+        let ping = request.into_inner().url.map(|url| NotifierPing {
+            url: Content(url.data),
+            error: String::new(),
+        });
+        if let Some(ping) = &ping {
+            webhook::parse("--notify-ping", &ping.url.0).map_err(Status::invalid_argument)?;
+            // Without a quorum, there is no ping.
+            self.state().await?;
+            let result = webhook::ping(&HttpClient::default(), &ping.url).await;
+            result.map_err(|error| {
+                Status::failed_precondition(format!(
+                    "the ping was not delivered: {error}; check the URL, and that the managers reach it"
+                ))
+            })?;
         }
+        self.configure(|it| it.ping.clone_from(&ping)).await
+    }
+
+    async fn list_findings(
+        &self,
+        request: Request<v1::NotifierRequest>,
+    ) -> Result<Response<v1::ListFindingsResponse>, Status> {
+        let state = readable(&self.raft, &request).await?;
+        let found = findings::all(&state, self.raft.now());
+        let findings = found.iter().map(Into::into).collect();
+        Ok(Response::new(v1::ListFindingsResponse { findings }))
     }
 
     async fn test_notifier(
@@ -68,7 +113,7 @@ impl Notifications for NotificationsService {
         _: Request<v1::NotifierRequest>,
     ) -> Result<Response<v1::NotifierStatus>, Status> {
         let state = self.state().await?;
-        let Some(url) = state.notifier().map(|notifier| &notifier.url) else {
+        let Some(url) = state.notifier().filter(|it| it.is_on()).map(|it| &it.url) else {
             return Err(Status::failed_precondition(
                 "notifications are off: set a URL with `swarmlet cluster update --notify URL`",
             ));
@@ -99,12 +144,9 @@ impl Notifications for NotificationsService {
 
 fn shown(state: &State) -> Response<v1::NotifierStatus> {
     let status = state.notifier().map(|notifier| v1::NotifierStatus {
-        is_on: true,
+        is_on: notifier.is_on(),
         error: notifier.error.clone(),
-        waiting: notifier
-            .incidents
-            .iter()
-            .fold(0, |sum: u32, it| sum.saturating_add(it.untold)),
+        waiting: notifier.waiting(),
         lost: notifier.lost,
     });
     Response::new(status.unwrap_or_default())

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
-use hyper::{Request, Response, Uri};
+use hyper::{Method, Request, Response, Uri};
 use serde_json::{Value, json};
-use swarmlet_core::model::{Content, Incident, printable};
+use swarmlet_core::model::{Content, Incident, cut, printable};
 use swarmlet_core::notifications::{MAX_LISTED, Message};
 use swarmlet_http_client::HttpClient;
 
@@ -17,9 +17,18 @@ const DEADLINE: Duration = Duration::from_secs(7);
 /// Signed URLs have a few hundred bytes.
 const MAX_URL_BYTES: usize = 2048;
 
+/// Discord refuses a text of more than 2,000 characters. The rest is for the header and the counts.
+const MAX_LINES_BYTES: usize = 1650;
+
+/// Some versions of ntfy refuse JSON of 16 KiB or more. The rest is for the text.
+const MAX_LISTS_BYTES: usize = 12_000;
+
+/// The end of the path of a workflow of Microsoft Teams. It accepts any JSON, but shows only cards.
+const WORKFLOW: &str = "/triggers/manual/paths/invoke";
+
 /// Checks the URL of a receiver.
-pub(super) fn parse(url: &[u8]) -> Result<Uri, String> {
-    let invalid = |expected: &str| format!("invalid URL for --notify: expected {expected}");
+pub(super) fn parse(flag: &str, url: &[u8]) -> Result<Uri, String> {
+    let invalid = |expected: &str| format!("invalid URL for {flag}: expected {expected}");
     if url.len() > MAX_URL_BYTES {
         return Err(invalid(&format!("at most {MAX_URL_BYTES} bytes")));
     }
@@ -45,16 +54,20 @@ pub(super) fn parse(url: &[u8]) -> Result<Uri, String> {
 
 /// The body of a message about incidents.
 pub(super) fn body(cluster: &str, message: &Message) -> Value {
-    let listed = || message.incidents.iter().take(MAX_LISTED);
+    let (failed, resolved) = (&message.incidents, &message.resolved);
     let line = |incident: &Incident| match incident.untold {
         0 | 1 => incident.text.clone(),
         count => format!("{} ({count} times, last at {})", incident.text, incident.at),
     };
-    let mut lines: Vec<String> = listed().map(line).collect();
-    let omitted = message.incidents.len() - lines.len();
-    if omitted > 0 {
+    let ends = resolved.iter().map(|it| format!("resolved: {}", it.text));
+    let lines = failed.iter().map(line).chain(ends);
+    let lines = lines.map(|line| cut(escaped(&line), MAX_LINES_BYTES - 1));
+    let mut lines = fitting(lines, MAX_LINES_BYTES);
+    let all = failed.len() + resolved.len();
+    if all > lines.len() {
         lines.push(format!(
-            "and {omitted} more: run `swarmlet doctor` and `swarmlet service ls`"
+            "and {} more: run `swarmlet doctor` and `swarmlet service ls`",
+            all - lines.len()
         ));
     }
     if message.lost > 0 {
@@ -64,8 +77,11 @@ pub(super) fn body(cluster: &str, message: &Message) -> Value {
         ));
     }
     let incident = |it: &Incident| json!({"kind": it.kind, "subject": it.subject, "message": it.text, "time": it.at, "count": it.untold});
-    let mut body = envelope(cluster, &lines, listed().map(incident).collect());
-    body["omitted"] = json!(omitted);
+    let mut listed = fitting(failed.iter().chain(resolved).map(incident), MAX_LISTS_BYTES);
+    let mut body = envelope(cluster, &lines);
+    body["omitted"] = json!(all - listed.len());
+    body["resolved"] = json!(listed.split_off(failed.len().min(listed.len())));
+    body["incidents"] = json!(listed);
     body["lost"] = json!(message.lost);
     body
 }
@@ -73,42 +89,76 @@ pub(super) fn body(cluster: &str, message: &Message) -> Value {
 /// The body of a test message.
 pub(super) fn test_body(cluster: &str) -> Value {
     let line = "this is a test; failures will be reported here".to_owned();
-    envelope(cluster, &[line], Vec::new())
+    envelope(cluster, &[line])
 }
 
-/// Slack reads `text`. It takes `<…>` for links and mentions even without its other markup, and expects entities.
-fn envelope(cluster: &str, lines: &[String], incidents: Vec<Value>) -> Value {
-    let header = format!("swarmlet cluster {cluster}:");
-    let lines: Vec<_> = [&header]
-        .into_iter()
-        .chain(lines)
-        .map(|line| printable(line))
-        .collect();
-    let text = lines.join("\n").replace('&', "&amp;");
+/// The first items that fit into `bytes`, with a separator after each.
+fn fitting<T: ToString>(items: impl Iterator<Item = T>, bytes: usize) -> Vec<T> {
+    let mut used = 0;
+    let fits = |item: &T| {
+        used += item.to_string().len() + 1;
+        used <= bytes
+    };
+    items.take(MAX_LISTED).take_while(fits).collect()
+}
+
+/// Slack takes `<…>` for links and mentions even without its other markup, and expects entities.
+fn escaped(line: &str) -> String {
+    let line = printable(line).replace('&', "&amp;");
+    line.replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// Chat services read `text`.
+fn envelope(cluster: &str, lines: &[String]) -> Value {
     json!({
-        "text": text.replace('<', "&lt;").replace('>', "&gt;"),
+        "text": format!("swarmlet cluster {}:\n{}", escaped(cluster), lines.join("\n")),
         "mrkdwn": false,
         "unfurl_links": false,
         "unfurl_media": false,
         "cluster": cluster,
-        "incidents": incidents,
+        "incidents": [],
+        "resolved": [],
         "omitted": 0,
         "lost": 0,
     })
 }
 
-/// Posts a body once. Redirects are not followed.
-pub(super) async fn post(url: &Content, body: Value) -> Result<(), String> {
-    let url = parse(&url.0)?;
-    let request = Request::post(&url)
-        .header(CONTENT_TYPE, "application/json")
-        .header(USER_AGENT, concat!("swarmlet/", env!("CARGO_PKG_VERSION")))
-        .body(Bytes::from(body.to_string()))
-        .map_err(|_| "cannot build the request".to_owned())?;
-    match HttpClient::default().send(request, DEADLINE).await {
+/// Posts a body once.
+pub(super) async fn post(url: &Content, mut body: Value) -> Result<(), String> {
+    let url = parse("--notify", &url.0)?;
+    if url.path().ends_with(WORKFLOW) {
+        let lines = body["text"].as_str().unwrap_or_default().lines();
+        let blocks = lines.map(|line| json!({"type": "TextBlock", "text": line, "wrap": true}));
+        let card =
+            json!({"type": "AdaptiveCard", "version": "1.2", "body": Vec::from_iter(blocks)});
+        body["type"] = json!("message");
+        body["attachments"] =
+            json!([{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}]);
+    }
+    send(&HttpClient::default(), &url, Some(body)).await
+}
+
+/// Sends a ping once. Some versions of Uptime Kuma accept only GET.
+pub(super) async fn ping(client: &HttpClient, url: &Content) -> Result<(), String> {
+    send(client, &parse("--notify-ping", &url.0)?, None).await
+}
+
+/// Redirects are not followed.
+async fn send(client: &HttpClient, url: &Uri, body: Option<Value>) -> Result<(), String> {
+    let agent = concat!("swarmlet/", env!("CARGO_PKG_VERSION"));
+    let request = Request::get(url).header(USER_AGENT, agent);
+    let request = match body {
+        Some(body) => request
+            .method(Method::POST)
+            .header(CONTENT_TYPE, "application/json")
+            .body(Bytes::from(body.to_string())),
+        None => request.body(Bytes::new()),
+    };
+    let request = request.map_err(|_| "cannot build the request".to_owned())?;
+    match client.send(request, DEADLINE).await {
         Ok(response) if response.status().is_success() => Ok(()),
-        Ok(response) => Err(refusal(&url, &response)),
-        Err(error) => Err(unreachable(&url, error.reason())),
+        Ok(response) => Err(refusal(url, &response)),
+        Err(error) => Err(unreachable(url, error.reason())),
     }
 }
 
@@ -152,7 +202,7 @@ mod tests {
             "http://[::1]:8080",
             "http://a",
         ] {
-            parse(url.as_bytes()).unwrap();
+            parse("--notify", url.as_bytes()).unwrap();
         }
         let long = format!("https://a/{}", "s3cret".repeat(400));
         for url in [
@@ -168,7 +218,7 @@ mod tests {
             "https://a/s3cret\n",
             &long,
         ] {
-            let error = parse(url.as_bytes()).unwrap_err();
+            let error = parse("--notify", url.as_bytes()).unwrap_err();
             assert!(
                 error.starts_with("invalid URL") && !error.contains("s3cret"),
                 "{url}: {error}"
@@ -178,7 +228,7 @@ mod tests {
 
     #[test]
     fn errors_contain_no_part_of_the_url() {
-        let url = parse(b"https://S3cret.example.com/top_secret").unwrap();
+        let url = parse("--notify", b"https://S3cret.example.com/top_secret").unwrap();
         let answer = |body: &'static str| {
             let response = Response::builder().status(404).body(Bytes::from(body));
             refusal(&url, &response.unwrap())
@@ -195,6 +245,33 @@ mod tests {
     }
 
     #[test]
+    fn the_longest_messages_fit_discord_and_ntfy() {
+        for letter in ["a", "&", "\"", "\u{1}"] {
+            let incident = Incident {
+                text: letter.repeat(500),
+                subject: "s".repeat(255),
+                untold: 9,
+                ..Incident::default()
+            };
+            let (incidents, resolved) = (vec![incident.clone(); 2], vec![incident; 200]);
+            let body = body(
+                &"c".repeat(128),
+                &Message {
+                    incidents,
+                    resolved,
+                    lost: u32::MAX,
+                },
+            );
+            let text = body["text"].as_str().unwrap();
+            assert!((1000..=2000).contains(&text.len()), "{text}");
+            assert!(body.to_string().len() < 16384);
+            let count = |list: &str| body[list].as_array().unwrap().len();
+            assert_eq!(count("incidents"), 2);
+            assert_eq!(body["omitted"], 200 - count("resolved"));
+        }
+    }
+
+    #[test]
     fn text_of_users_is_no_markup_and_the_list_is_bounded() {
         let text = "<!channel> *a* & <http://b|c>\nnode d is down";
         let incident = Incident {
@@ -203,7 +280,14 @@ mod tests {
             ..Incident::default()
         };
         let incidents = vec![incident; MAX_LISTED + 3];
-        let body = body("prod", &Message { incidents, lost: 2 });
+        let body = body(
+            "prod",
+            &Message {
+                incidents,
+                resolved: Vec::new(),
+                lost: 2,
+            },
+        );
         let lines: Vec<&str> = body["text"].as_str().unwrap().lines().collect();
         assert_eq!(
             lines[1],

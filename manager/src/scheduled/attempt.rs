@@ -1,31 +1,16 @@
 //! One attempt to complete a backup set.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_schedule::marked;
 use swarmlet_core::backup_sets::{self, BackupSet, Item};
-use swarmlet_core::model::{
-    BackupMethod, BackupSchedule, ClusterId, GoodBackup, Location, Timestamp,
-};
-use swarmlet_core::operations::running_user;
+use swarmlet_core::model::{BackupSchedule, ClusterId, GoodBackup, Location, Timestamp};
 use swarmlet_core::state::State;
-use tokio::time::timeout;
 
 use crate::cluster_backup;
+use crate::images::ImageStore;
 use crate::raft::Raft;
-use crate::volumes::{VolumeBackup, Volumes};
-
-/// How long a volume may be busy before its backup begins. The operation of a dead leader ends after 15 s, and its tasks
-/// then start again.
-const BUSY_WAIT: Duration = Duration::from_secs(60);
-
-/// The time limit for one volume, unless the interval is longer. A dump that hangs must not end all backups.
-const VOLUME_LIMIT: Duration = Duration::from_secs(6 * 3600);
-
-const MARKER: &[u8] =
-    b"The leader of a swarmlet cluster made this set, and removes it when it expires.\n";
+use crate::volumes::Volumes;
 
 const INCOMPLETE: &[u8] =
     b"The backup of a marked volume has failed, and is missing in this set.\n";
@@ -33,6 +18,7 @@ const INCOMPLETE: &[u8] =
 pub(super) struct Attempt<'a> {
     pub(super) raft: &'a Raft,
     pub(super) volumes: &'a Volumes,
+    pub(super) images: &'a ImageStore,
     pub(super) store: Store,
     pub(super) schedule: &'a BackupSchedule,
     pub(super) cluster: &'a ClusterId,
@@ -47,7 +33,7 @@ pub(super) struct Outcome {
     pub(super) failures: Vec<(String, String)>,
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 impl Attempt<'_> {
     pub(super) async fn run(&self) -> Outcome {
@@ -68,22 +54,7 @@ impl Attempt<'_> {
         // A restored cluster finds the set open from which it came. That set must stay as it is.
         if !known.as_ref().is_some_and(BackupSet::is_complete) {
             self.begin().await?;
-            let mut missing = Vec::from_iter(marked(&self.raft.state()));
-            missing.retain(|(name, _)| {
-                let item = Item::Volume(name.clone());
-                known
-                    .as_ref()
-                    .is_none_or(|set| !set.items.contains_key(&item))
-            });
-            // Dumps come first, because a copy of files restarts the tasks that they need.
-            missing.sort_by_key(|(_, method)| *method == BackupMethod::Files);
-            for (name, method) in missing {
-                if let Err(error) = self.volume(&name, method).await {
-                    outcome
-                        .failures
-                        .push((format!("volume {name}"), error.to_string()));
-                }
-            }
+            outcome.failures = self.volumes(known.as_ref()).await;
             self.close(known.as_ref(), outcome).await?;
             if !outcome.failures.is_empty() {
                 return Ok(());
@@ -104,19 +75,34 @@ impl Attempt<'_> {
             bytes: set.items.values().sum(),
             volumes: u32::try_from(volumes).unwrap_or(u32::MAX),
         });
+        if self.schedule.verifies {
+            outcome.failures = self.verify(set).await;
+        }
+        if !outcome.failures.is_empty()
+            || backup_sets::is_being_read(&self.raft.state(), self.raft.now())
+        {
+            return Ok(());
+        }
         for old in backup_sets::expired(&sets, self.cluster, self.set, self.schedule.keep) {
             let removed = self.store.delete_set(old).await;
             removed.map_err(|error| {
                 format!("the new set is complete, but an old one stays: {error}")
             })?;
         }
+        let prefix = &self.schedule.destination;
+        let swept = self
+            .images
+            .sweep(&self.store, prefix, self.cluster, self.set)
+            .await;
+        swept
+            .map_err(|error| format!("the new set is complete, but unused layers stay: {error}"))?;
         Ok(())
     }
 
     /// Also shows that the destination works, before any task stops.
     async fn begin(&self) -> Result<(), StoreError> {
         self.store.discard_unfinished(&self.location()).await?;
-        self.mark(&Item::Marker, MARKER).await
+        self.mark(&Item::Marker, backup_sets::MARKER).await
     }
 
     async fn mark(&self, item: &Item, text: &[u8]) -> Result<(), StoreError> {
@@ -143,51 +129,21 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    async fn volume(&self, name: &str, method: BackupMethod) -> Result<(), Failure> {
-        let dump = match method {
-            BackupMethod::Files => None,
-            BackupMethod::Dump(command) => Some(command),
-        };
-        let is_free = |state: &State| {
-            state.operation_on(name).is_none()
-                && (dump.is_none() || running_user(state, name).is_ok())
-        };
-        let mut states = self.raft.watch_state();
-        // After the time limit, the backup says what is in its way.
-        drop(timeout(BUSY_WAIT, states.wait_for(|state| is_free(state))).await);
-        let request = VolumeBackup {
-            dump,
-            ..VolumeBackup::of(name)
-        };
-        let key = cluster_backup::key(&self.raft.state())?;
-        let place = self.place_of(&Item::Volume(name.to_owned()));
-        let output = self.store.put(&place).await?.blocking();
-        let limit = VOLUME_LIMIT.max(self.schedule.interval);
-        let ended = timeout(limit, self.volumes.back_up(&request, &key, output)).await;
-        let late = |_| format!("it did not end within {} hours", limit.as_secs() / 3600);
-        let (output, _, done) = ended.map_err(late)??;
-        output.into_inner().finish().await?;
-        tracing::info!(%place, "{}", done.summary);
-        Ok(())
-    }
-
     async fn state(&self, state: Arc<State>) -> Result<(), Failure> {
-        let output = self
-            .store
-            .put(&self.place_of(&Item::Cluster))
-            .await?
-            .blocking();
+        let place = self.place_of(&Item::Cluster);
+        self.images.save_in_set(&self.store, &state, &place).await?;
+        let output = self.store.put(&place).await?.blocking();
         let (output, _) =
             tokio::task::spawn_blocking(move || cluster_backup::write(&state, output)).await??;
         output.into_inner().finish().await?;
         Ok(())
     }
 
-    fn location(&self) -> Location {
+    pub(super) fn location(&self) -> Location {
         backup_sets::set_location(&self.schedule.destination, self.cluster, self.set)
     }
 
-    fn place_of(&self, item: &Item) -> Location {
+    pub(super) fn place_of(&self, item: &Item) -> Location {
         self.location().join(&item.name())
     }
 }

@@ -3,6 +3,7 @@
 mod attempt;
 mod record;
 mod service;
+mod volumes;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use crate::images::ImageStore;
 use crate::leader::leads;
 use crate::notifier;
 use crate::raft::Raft;
@@ -28,7 +30,7 @@ const ROUND: Duration = Duration::from_millis(500);
 /// Pause after the log has refused a record. The attempt is then repeated, and may stop tasks again.
 const RETRY: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(raft: Raft, volumes: Volumes, stop: CancellationToken) {
+pub(crate) async fn run(raft: Raft, volumes: Volumes, images: ImageStore, stop: CancellationToken) {
     let work = async {
         loop {
             sleep(ROUND).await;
@@ -36,7 +38,7 @@ pub(crate) async fn run(raft: Raft, volumes: Volumes, stop: CancellationToken) {
             let recorded = match due(&state, now).filter(|_| leads(&raft)) {
                 None => Ok(()),
                 Some(Due::Begin) => begin(&raft).await,
-                Some(Due::Continue(set)) => attempt(&raft, &volumes, set).await,
+                Some(Due::Continue(set)) => attempt(&raft, &volumes, &images, set).await,
             };
             if let Err(status) = recorded {
                 tracing::warn!(
@@ -60,7 +62,12 @@ async fn begin(raft: &Raft) -> Result<(), Status> {
     change(raft, begin).await
 }
 
-async fn attempt(raft: &Raft, volumes: &Volumes, set: Timestamp) -> Result<(), Status> {
+async fn attempt(
+    raft: &Raft,
+    volumes: &Volumes,
+    images: &ImageStore,
+    set: Timestamp,
+) -> Result<(), Status> {
     // A new leader may not have applied the last records of its predecessor yet.
     let state = raft.linearizable().await;
     let Some(state) = state
@@ -77,6 +84,7 @@ async fn attempt(raft: &Raft, volumes: &Volumes, set: Timestamp) -> Result<(), S
     let attempt = Attempt {
         raft,
         volumes,
+        images,
         store: Store::from_environment(),
         schedule: &schedule,
         cluster: &cluster,
@@ -94,16 +102,18 @@ async fn attempt(raft: &Raft, volumes: &Volumes, set: Timestamp) -> Result<(), S
         outcome = attempt.run() => outcome,
         () = unwanted => return Ok(()),
     };
-    for (what, reason) in &outcome.failures {
-        notifier::failed(raft, OperationKind::Backup, what, reason).await;
-    }
     let record = |mut known: Option<BackupSchedule>| {
         if let Some(known) = known.as_mut().filter(|known| is_same(known)) {
             note(known, set, &outcome, raft.now());
         }
         Ok(known)
     };
-    change(raft, record).await
+    // The record comes first, because these incidents end when the schedule has no failure.
+    let recorded = change(raft, record).await;
+    for (what, reason) in &outcome.failures {
+        notifier::failed(raft, OperationKind::Backup, what, reason).await;
+    }
+    recorded
 }
 
 fn note(schedule: &mut BackupSchedule, set: Timestamp, outcome: &Outcome, now: Timestamp) {

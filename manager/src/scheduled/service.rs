@@ -35,7 +35,11 @@ impl BackupSchedules for ScheduleService {
     ) -> Result<Response<v1::BackupScheduleResponse>, Status> {
         let (request, state) = (request.into_inner(), self.state().await?);
         if request.destination.as_deref() == Some("") {
-            if request.interval_ns.is_some() || request.keep.is_some() {
+            let others = v1::ConfigureBackupsRequest {
+                destination: None,
+                ..request
+            };
+            if others != v1::ConfigureBackupsRequest::default() {
                 return Err(Status::invalid_argument(
                     "--backup-to none ends scheduled backups: leave out the other --backup flags",
                 ));
@@ -47,6 +51,9 @@ impl BackupSchedules for ScheduleService {
             destination: request.destination.as_deref().map(location).transpose()?,
             interval: request.interval_ns.map(Duration::from_nanos),
             keep: request.keep,
+            at: request.at,
+            timezone: request.timezone,
+            verifies: request.verifies,
         };
         let now = self.0.now();
         let configured = |known: Option<BackupSchedule>| {
@@ -78,7 +85,7 @@ impl BackupSchedules for ScheduleService {
         _: Request<v1::RequestBackupRequest>,
     ) -> Result<Response<v1::RequestBackupResponse>, Status> {
         let state = self.state().await?;
-        if state.cluster().is_some_and(|it| it.returning.is_some()) {
+        if backup_schedule::is_paused(&state, self.0.now()) {
             return Err(Status::failed_precondition(
                 "volumes are still returning from a backup: try again when `swarmlet volume ls` shows them on their new nodes",
             ));

@@ -1,23 +1,35 @@
 //! Writes the sealed backup of a volume.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::time::{Duration, Instant, SystemTime};
+use std::io::{self, Read, Write};
+use std::time::{Duration, SystemTime};
 
-use swarmlet_archive::sealed::{self, Header, Key, Summary};
-use swarmlet_core::model::{Operation, OperationAction as Action, OperationPhase as Phase};
+use swarmlet_archive::sealed::{self, Header, Key};
+use swarmlet_core::model::{
+    BackupNote, Dump, EngineNetwork, LastBackup, Operation, OperationAction as Action,
+    OperationPhase as Phase, Volume,
+};
 use swarmlet_core::operations::{plan_backup, running_user};
+use swarmlet_core::schema;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
+use super::driver::new_operation;
 use super::node::{NOTHING, NodeLink, blame, has_room, program, recorded};
-use super::{Result, VolumeDone, Volumes, blocking, failed, planned, seconds, size};
+use super::{Result, VolumeDone, VolumeError, Volumes, blocking, failed, planned, seconds, size};
 
 /// Labels of a header: the space that the files need, the command of a dump, and the prefix of the volume's labels.
 pub(super) const BYTES: &str = "bytes";
 pub(super) const DUMP: &str = "dump";
 pub(super) const LABEL: &str = "label.";
+
+/// Labels since version 0.3: the [data](Volume::data), the command that loads a dump, the service that made the dump,
+/// and where its container listened.
+pub(super) const DATA: &str = "data";
+pub(super) const LOAD: &str = "load";
+pub(super) const SERVICE: &str = "service";
+pub(super) const LISTENER: &str = "listener";
 
 /// What the headers and the padding of a tar archive add to each file.
 const TAR_BYTES_PER_FILE: u64 = 2048;
@@ -28,18 +40,24 @@ pub struct VolumeBackup {
     /// The volume's name.
     pub name: String,
     /// A command for `sh -c` in a task of the volume. Its output is stored instead of the files, and no task stops.
-    pub dump: Option<String>,
+    pub dump: Option<Dump>,
+    /// A dump is ended if it makes no progress for so long.
+    pub stall: Duration,
     /// The backup fails if it needs to hold the tasks for longer.
     pub max_stop: Duration,
 }
 
 impl VolumeBackup {
+    /// The default of [`stall`](Self::stall). A dump may wait for the lock of a migration.
+    pub const STALL: Duration = Duration::from_secs(600);
+
     /// A backup of the files, with the default time limit.
     #[must_use]
     pub fn of(name: &str) -> Self {
         Self {
             name: name.to_owned(),
             dump: None,
+            stall: Self::STALL,
             max_stop: Operation::MAX_STOP,
         }
     }
@@ -56,13 +74,10 @@ impl Volumes {
         request: &VolumeBackup,
         key: &Key,
         output: W,
-    ) -> Result<(W, Summary, VolumeDone)> {
-        let state = self.current().await;
+    ) -> Result<(W, BackupNote, VolumeDone)> {
+        let (state, at) = (self.free(&request.name).await?, self.raft.now());
         let (writer, mut done) = match &request.dump {
-            Some(command) => {
-                self.dump(&state, &request.name, command, key, output)
-                    .await?
-            }
+            Some(dump) => self.dump(&state, request, dump, key, output).await?,
             None => self.files(&state, request, key, output).await?,
         };
         let (output, summary) = blocking(move || writer.finish().map_err(failed)).await?;
@@ -71,29 +86,64 @@ impl Volumes {
             "Backed up volume {name}: {}; {stored} with SHA-256 {}.",
             done.summary, summary.sha256
         );
-        Ok((output, summary, done))
+        let note = BackupNote {
+            volume: name.clone(),
+            data: state.volume(name).map(Volume::data).unwrap_or_default(),
+            backup: LastBackup {
+                at,
+                bytes: summary.bytes,
+                is_dump: request.dump.is_some(),
+                ..LastBackup::default()
+            },
+        };
+        Ok((output, note, done))
     }
 
     async fn dump<W: Write + Send + 'static>(
         &self,
         state: &State,
-        name: &str,
-        command: &str,
+        request: &VolumeBackup,
+        dump: &Dump,
         key: &Key,
         output: W,
     ) -> Result<(sealed::Writer<W>, VolumeDone)> {
+        let name = &request.name;
         let task = running_user(state, name)?;
-        let mut node = self.connect(&planned(task.node.as_ref())?).await?;
+        let home = planned(task.node.as_ref())?;
+        let mut node = self.connect(&home).await?;
         let place = format!("{} on {}", task.name(), node.hostname);
         self.note(format!("making a dump of volume {name} in task {place}"));
-        let labels = BTreeMap::from([(DUMP.to_owned(), command.to_owned())]);
-        let header = header(state, sealed::Kind::Dump, name, labels);
-        let request = recorded(state, name, Kind::Dump(program(task, name, command)));
-        node.send(request).await?;
-        let (writer, bytes) = seal(node, header, key.clone(), output).await?;
+        let program = v1::VolumeProgram {
+            stall_ms: u64::try_from(request.stall.as_millis()).unwrap_or(u64::MAX),
+            ..program(task, name, Dump::dump_script(&dump.command))
+        };
+        let mut all = BTreeMap::from([
+            (DUMP.to_owned(), dump.command.clone()),
+            (SERVICE.to_owned(), task.service_name.clone()),
+        ]);
+        all.extend(dump.load.clone().map(|load| (LOAD.to_owned(), load)));
+        if state
+            .node(&home)
+            .is_some_and(|it| schema::can_load(state, it))
+        {
+            let observe = Kind::Observe(program.task_id.clone());
+            let seen = node.ask(recorded(state, name, observe)).await?;
+            all.extend(labels(&seen));
+            // Otherwise the sockets may be those of other programs.
+            if !task.spec.has_sidecars() && task.spec.engine_network() != Some(EngineNetwork::Host)
+            {
+                all.insert(LISTENER.to_owned(), seen.listener.to_string());
+            }
+        }
+        let header = header(state, sealed::Kind::Dump, name, all);
+        node.send(recorded(state, name, Kind::Dump(program)))
+            .await?;
+        let writer = seal(&mut node, header, key.clone(), output).await?;
+        let dumped = node.reply().await?;
         let done = VolumeDone {
-            summary: format!("a dump of {}", size(bytes)),
-            services: Vec::new(),
+            summary: format!("a dump of {}", size(dumped.bytes)),
+            warnings: dumped.warnings,
+            ..VolumeDone::default()
         };
         Ok((writer, done))
     }
@@ -112,8 +162,7 @@ impl Volumes {
             .ask(recorded(state, name, Kind::Measure(NOTHING)))
             .await?;
         let header = header(state, sealed::Kind::Volume, name, labels(&found));
-        let driven = self.begin(plan, request.max_stop).await?;
-        let began = Instant::now();
+        let driven = self.begin(new_operation(plan, request.max_stop)?).await?;
         let services = driven.run(driven.hold()).await?;
         let spool = recorded(state, name, Kind::Spool(NOTHING));
         let is_spooled = has_room(&found, found.bytes + found.files * TAR_BYTES_PER_FILE)
@@ -123,11 +172,11 @@ impl Volumes {
         let (writer, held);
         if is_spooled {
             driven.run(release).await?;
-            held = began.elapsed();
+            held = driven.held_for();
             self.note(format!("volume {name} is released; storing the copy"));
             node.send(recorded(state, name, Kind::Unspool(NOTHING)))
                 .await?;
-            (writer, _) = seal(node, header, key.clone(), output).await?;
+            writer = seal(&mut node, header, key.clone(), output).await?;
         } else {
             self.note(format!(
                 "{} has no room for a temporary copy of volume {name}, so its tasks wait until the backup is stored",
@@ -135,13 +184,15 @@ impl Volumes {
             ));
             let pack = recorded(state, name, Kind::Pack(v1::VolumePack { stopped: true }));
             driven.run(node.send(pack)).await?;
-            (writer, _) = driven.run(seal(node, header, key.clone(), output)).await?;
+            writer = driven
+                .run(seal(&mut node, header, key.clone(), output))
+                .await?;
             driven.run(release).await?;
-            held = began.elapsed();
+            held = driven.held_for();
         }
         let (files, held) = (found.files, seconds(held));
         let summary = format!("{files} files, {}, held for {held}", size(found.bytes));
-        Ok((writer, VolumeDone { summary, services }))
+        Ok((writer, VolumeDone::new(summary, services)))
     }
 }
 
@@ -156,8 +207,10 @@ fn header(
     state: &State,
     kind: sealed::Kind,
     name: &str,
-    labels: BTreeMap<String, String>,
+    mut labels: BTreeMap<String, String>,
 ) -> Header {
+    let data = state.volume(name).map(|it| it.data().0.to_string());
+    labels.extend(data.map(|data| (DATA.to_owned(), data)));
     Header {
         kind,
         cluster: state
@@ -170,31 +223,27 @@ fn header(
     }
 }
 
-/// Writes the next body of a node into a backup, which is not finished yet. Also returns the length of the body.
+/// Writes the next body of a node into a backup, which is not finished yet.
 async fn seal<W: Write + Send + 'static>(
-    node: NodeLink,
+    node: &mut NodeLink,
     header: Header,
     key: Key,
     output: W,
-) -> Result<(sealed::Writer<W>, u64)> {
-    let NodeLink {
-        hostname,
-        link,
-        guard: _guard,
-    } = node;
-    let mut body = link.input.reader();
-    blocking(move || {
+) -> Result<sealed::Writer<W>> {
+    let hostname = node.hostname.clone();
+    let copy = move |body: &mut dyn Read| {
         let mut writer = sealed::Writer::new(output, &key, &header).map_err(failed)?;
-        let (mut buffer, mut bytes) = (vec![0; 256 << 10], 0);
+        let mut buffer = vec![0; 256 << 10];
         loop {
             match body.read(&mut buffer).map_err(|it| blame(&hostname, &it))? {
-                0 => return Ok((writer, bytes)),
-                length => {
-                    writer.write_all(&buffer[..length]).map_err(failed)?;
-                    bytes += length as u64;
-                }
+                0 => return Ok::<_, VolumeError>(writer),
+                length => writer.write_all(&buffer[..length]).map_err(failed)?,
             }
         }
-    })
-    .await
+    };
+    let sealed = node
+        .link
+        .input
+        .read_with(move |body| copy(body).map_err(io::Error::other));
+    sealed.await.map_err(failed)
 }

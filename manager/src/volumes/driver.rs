@@ -1,14 +1,16 @@
 //! The driver's side of an operation in the state: its steps and its lease.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    Operation, OperationAction as Action, OperationId, OperationPhase as Phase, OperationStep,
-    TaskStatus, Version, cut,
+    Operation, OperationAction as Action, OperationId, OperationKind, OperationPhase as Phase,
+    OperationStep, TaskStatus, Version, cut,
 };
-use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan, restarted, stranded};
+use swarmlet_core::operations::{INSTALL_WITHIN, LEASE, Plan, companions, restarted, stranded};
 use swarmlet_core::schema::{self, Asked, FEATURES};
+use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,6 +32,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a new operation waits for the clean-up after the previous one, which deletes a copy of the volume.
 const TIDY_WAIT: Duration = Duration::from_secs(30);
 
+/// How long an operation waits for a load or a backup. It then fails: half a load is worse than a late backup.
+const BUSY_WAIT: Duration = Duration::from_secs(600);
+
 /// An operation that this manager drives. Dropping it aborts the operation, unless that is being installed.
 pub(super) struct Driven {
     volumes: Volumes,
@@ -40,9 +45,34 @@ pub(super) struct Driven {
 }
 
 impl Volumes {
-    pub(super) async fn begin(&self, plan: Plan, max_stop: Duration) -> Result<Driven> {
-        let id = OperationId::from_random(random::bits().map_err(failed)?);
-        let operation = plan.operation(id, max_stop);
+    /// The state to plan with, once no load and no backup has the volume, or one that is used together with it. Behind
+    /// a restore or a move, the request may be outdated, so `apply` refuses it.
+    pub(super) async fn free(&self, name: &str) -> Result<Arc<State>> {
+        let state = self.current().await;
+        let volumes = companions(&state, name);
+        let busy = |state: &State| {
+            let mut others = volumes.iter().filter_map(|it| state.operation_on(it));
+            let other =
+                others.find(|it| matches!(it.kind, OperationKind::Load | OperationKind::Backup))?;
+            Some(format!("the {} of {}", other.kind, other.subject()))
+        };
+        let Some(other) = busy(&state) else {
+            return Ok(state);
+        };
+        let minutes = BUSY_WAIT.as_secs() / 60;
+        self.note(format!(
+            "waiting for {other}, for at most {minutes} minutes"
+        ));
+        let mut states = self.raft.watch_state();
+        match timeout(BUSY_WAIT, states.wait_for(|it| busy(it).is_none())).await {
+            Ok(Ok(state)) => Ok(state.clone()),
+            _ => Err(failed(format_args!(
+                "{other} has not ended within {minutes} minutes: try again when it has"
+            ))),
+        }
+    }
+
+    pub(super) async fn begin(&self, operation: Operation) -> Result<Driven> {
         let is_in_the_way = |other: &Operation| {
             let is_near = other.target == operation.target && other.touches(&operation.volumes);
             is_near && !other.is_active() && !other.is_tidy
@@ -62,9 +92,19 @@ impl Volumes {
             cut_off,
             _lease: dropped.drop_guard(),
         };
+        self.applied(version).await.map(|()| driven)
+    }
+
+    /// Proposes a command, and waits until the state of this manager has it.
+    pub(super) async fn commit(&self, command: Command) -> Result<()> {
+        self.applied(self.propose(command).await?).await
+    }
+
+    async fn applied(&self, version: Version) -> Result<()> {
+        let mut states = self.raft.watch_state();
         let applied = states.wait_for(|state| state.version() >= version);
         match timeout(LEASE, applied).await.is_ok() {
-            true => Ok(driven),
+            true => Ok(()),
             false => Err(failed("this manager lags behind the leader: use another")),
         }
     }
@@ -148,9 +188,17 @@ impl Volumes {
         &self,
         command: Command,
     ) -> std::result::Result<Version, Status> {
-        if matches!(command, Command::BeginOperation(_)) {
-            let checked = schema::check(&self.raft.state(), FEATURES, Asked::Command(&command));
-            checked.map_err(|error| status::of_feature(&error))?;
+        let state = self.raft.state();
+        match &command {
+            // The nodes of an operation are checked when they are asked. Other workers may be older.
+            Command::BeginOperation(_) if !schema::tracks_data(&state) => {
+                let checked = schema::check(&state, FEATURES, Asked::Command(&command));
+                checked.map_err(|error| status::of_feature(&error))?;
+            }
+            Command::CreateService { id, .. } if state.service(id).is_some() => {
+                return Ok(state.version());
+            }
+            _ => {}
         }
         Ok(propose::one(&self.raft, command).await?.version)
     }
@@ -179,8 +227,21 @@ impl Driven {
         }
     }
 
-    /// Stops the tasks of the volumes, and returns their services.
+    /// Waits for the work on the volumes, stops their tasks, and returns their services.
     pub(super) async fn hold(&self) -> Result<Vec<String>> {
+        self.volumes.await_work(&self.operation).await?;
+        self.stop_tasks().await
+    }
+
+    /// For how long the tasks have been held.
+    pub(super) fn held_for(&self) -> Duration {
+        let (state, now) = (self.volumes.raft.state(), self.volumes.raft.now());
+        let known = state.operation(&self.operation.id);
+        known.map_or(Duration::ZERO, |it| now.since(it.held_at))
+    }
+
+    /// [`hold`](Self::hold) for a caller that has waited already.
+    pub(super) async fn stop_tasks(&self) -> Result<Vec<String>> {
         let services = restarted(&self.volumes.raft.state(), &self.operation);
         if !services.is_empty() {
             let names = services.join(", ");
@@ -214,6 +275,13 @@ impl Driven {
         })
     }
 
+    /// Waits for the clean-up after the operation, and returns whether it was seen.
+    pub(super) async fn tidied(&self) -> bool {
+        let (mut states, id) = (self.volumes.raft.watch_state(), &self.operation.id);
+        let tidy = states.wait_for(|state| state.operation(id).is_none_or(|it| it.is_tidy));
+        timeout(TIDY_WAIT, tidy).await.is_ok()
+    }
+
     /// Waits for a phase or a later one. Fails if the operation does.
     async fn reached(&self, phase: Phase) -> Result<()> {
         let mut states = self.volumes.raft.watch_state();
@@ -239,6 +307,11 @@ impl Driven {
             self.operation.kind
         ))
     }
+}
+
+pub(super) fn new_operation(plan: Plan, max_stop: Duration) -> Result<Operation> {
+    let id = OperationId::from_random(random::bits().map_err(failed)?);
+    Ok(plan.operation(id, max_stop))
 }
 
 /// A reason that fits into the log.

@@ -67,7 +67,8 @@ impl Volumes {
             Errand::Install => (Kind::Install(NOTHING), Action::Succeed),
             Errand::Tidy | Errand::Undo | Errand::Keep => {
                 let undo = errand == Errand::Undo;
-                (Kind::Tidy(v1::VolumeTidy { undo }), Action::Tidy)
+                let kept_as = operation.kept_as.clone();
+                (Kind::Tidy(v1::VolumeTidy { undo, kept_as }), Action::Tidy)
             }
         };
         let mut step = operation.step(action);

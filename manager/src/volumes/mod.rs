@@ -12,11 +12,16 @@
 mod backup;
 mod driver;
 mod errands;
+mod loading;
 mod moving;
 mod node;
+mod opened;
 mod restore;
 mod service;
+mod stored;
+mod work;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +36,7 @@ use tonic::Status;
 
 pub use backup::VolumeBackup;
 pub use moving::VolumeMove;
+pub(crate) use opened::lacks_load;
 pub use restore::VolumeRestore;
 
 use crate::bulk::BulkService;
@@ -47,6 +53,8 @@ pub struct Volumes {
     bulk: BulkService,
     key: KeyOf,
     stop: CancellationToken,
+    /// How long operations wait for the work on their volumes.
+    max_wait: Duration,
     /// The client that gets notes about the progress.
     client: Option<Outlet>,
 }
@@ -57,6 +65,9 @@ pub enum VolumeError {
     /// Nothing has changed, because data would be replaced and the request does not allow that.
     #[error("{0}")]
     Unconfirmed(String),
+    /// Nothing has changed, because several backups could be meant. It describes each by the name of its set.
+    #[error("several backups could be meant")]
+    Undecided(BTreeMap<String, String>),
     /// Any other reason.
     #[error("{0}")]
     Failed(String),
@@ -69,6 +80,10 @@ pub struct VolumeDone {
     pub summary: String,
     /// The services whose tasks were stopped, and now start again.
     pub services: Vec<String>,
+    /// Where the manager has stored a backup.
+    pub location: String,
+    /// What the user should look at, such as the error output of a command.
+    pub warnings: Vec<String>,
 }
 
 type Result<T> = std::result::Result<T, VolumeError>;
@@ -90,6 +105,7 @@ impl Volumes {
             bulk,
             key,
             stop,
+            max_wait: swarmlet_core::operations::MAX_WAIT,
             client: None,
         }
     }
@@ -97,9 +113,12 @@ impl Volumes {
     /// Tells what happens now. A client that does not read misses the note, and delays nothing.
     fn note(&self, text: String) {
         tracing::info!("{text}");
+        self.tell(v1::volume_progress::Kind::Note(text));
+    }
+
+    fn tell(&self, kind: v1::volume_progress::Kind) {
         if let Some(client) = &self.client {
-            let kind = Some(v1::volume_progress::Kind::Note(text));
-            client.offer(&v1::VolumeProgress { kind });
+            client.offer(&v1::VolumeProgress { kind: Some(kind) });
         }
     }
 
@@ -109,6 +128,16 @@ impl Volumes {
             tracing::debug!("an operation is planned with a state that may be outdated");
         }
         self.raft.state()
+    }
+}
+
+impl VolumeDone {
+    fn new(summary: String, services: Vec<String>) -> Self {
+        Self {
+            summary,
+            services,
+            ..Self::default()
+        }
     }
 }
 

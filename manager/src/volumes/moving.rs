@@ -8,6 +8,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
+use super::driver::new_operation;
 use super::node::{NOTHING, NodeLink, any_copy, blame, recorded, staged};
 use super::{Result, VolumeDone, VolumeError, Volumes, named_node, planned, seconds, size};
 
@@ -43,13 +44,13 @@ impl Volumes {
     /// # Errors
     /// The reason, for the user. The source then still owns the volume, unless the text says otherwise.
     pub async fn move_volume(&self, request: &VolumeMove) -> Result<VolumeDone> {
-        let state = self.current().await;
+        let state = self.free(&request.name).await?;
         let node = named_node(&state, &request.node)?;
         let Some(plan) = plan_move(&state, &request.name, node)? else {
             let hostname = &node.description.hostname;
             return Ok(VolumeDone {
                 summary: format!("Volume {} is already on {hostname}.", request.name),
-                services: Vec::new(),
+                ..VolumeDone::default()
             });
         };
         let mut ends = Ends {
@@ -63,7 +64,7 @@ impl Volumes {
         }
         let bytes: u64 = found.iter().map(|it| it.bytes).sum();
         let (from, to) = (ends.source.hostname.clone(), ends.target.hostname.clone());
-        let driven = self.begin(plan, request.max_stop).await?;
+        let driven = self.begin(new_operation(plan, request.max_stop)?).await?;
         let operation = &driven.operation;
         let what = format!("{} ({})", operation.subject(), size(bytes));
         let work = async {
@@ -77,23 +78,29 @@ impl Volumes {
                     break;
                 }
             }
-            let began = Instant::now();
-            let services = driven.hold().await?;
+            if self.await_work(operation).await? {
+                // The target may have changed meanwhile, and the work may have written much.
+                let state = self.raft.state();
+                plan_move(&state, &request.name, named_node(&state, &request.node)?)?;
+                ends.copy(operation, v1::VolumePack { stopped: false })
+                    .await?;
+            }
+            let services = driven.stop_tasks().await?;
             self.note(format!("copying the last changes to {to}"));
             ends.copy(operation, v1::VolumePack { stopped: true })
                 .await?;
             driven.take(Action::Install, Phase::Installing).await?;
-            Ok((services, began))
+            Ok(services)
         };
-        let (services, began) = driven.run(work).await?;
+        let services = driven.run(work).await?;
         driven.installed().await?;
         let summary = format!(
             "Moved {what} from {from} to {to}, held for {}. The old data stays on {from}, and is not used again: \
              `swarmlet volume rm --node {from} {}` deletes it.",
-            seconds(began.elapsed()),
+            seconds(driven.held_for()),
             operation.volumes.join(" ")
         );
-        Ok(VolumeDone { summary, services })
+        Ok(VolumeDone::new(summary, services))
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) const NOTHING: v1::VolumeNothing = v1::VolumeNothing {};
 pub(super) struct NodeLink {
     pub(super) hostname: String,
     pub(super) link: Link,
-    pub(super) guard: DropGuard,
+    _guard: DropGuard,
 }
 
 impl Volumes {
@@ -37,7 +37,7 @@ impl Volumes {
         let link = self.bulk.connect(node, &hostname).await?;
         Ok(NodeLink {
             hostname,
-            guard: link.guard(),
+            _guard: link.guard(),
             link,
         })
     }
@@ -119,5 +119,6 @@ pub(super) fn program(task: &Task, volume: &str, command: &str) -> v1::VolumePro
     v1::VolumeProgram {
         task_id: user.as_ref().unwrap_or(task).id.to_string(),
         command: command.to_owned(),
+        stall_ms: 0,
     }
 }

@@ -1,23 +1,32 @@
-//! Restores a volume from a sealed backup or from a tar archive.
+//! Restores a volume from a sealed backup or from a tar archive, or rehearses that.
 
-use std::collections::BTreeMap;
-use std::io::{Cursor, Read, Write};
-use std::time::{Duration, UNIX_EPOCH};
+use std::io::Read;
+use std::time::{Duration, Instant};
 
-use swarmlet_archive::sealed::{self, Header, Key};
+use swarmlet_archive::sealed::{self, Key};
+use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::model::{
-    Operation, OperationAction as Action, OperationPhase as Phase, Timestamp,
+    Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase, Volume,
 };
-use swarmlet_core::operations::{Plan, plan_restore, running_user, unused_name};
+use swarmlet_core::operations::{
+    loader, plan_load, plan_restore, plan_verify, running_user, unused_name,
+};
+use swarmlet_core::schema;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_request::Kind;
 
-use super::backup::{BYTES, DUMP, LABEL};
+use super::backup::BYTES;
+use super::driver::{Driven, new_operation};
+use super::loading::Loading;
 use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
+use super::opened::{Opened, open, send};
 use super::{
-    Result, VolumeDone, VolumeError, Volumes, blocking, failed, named_node, planned, size,
+    Result, VolumeDone, VolumeError, Volumes, blocking, failed, named_node, planned, seconds, size,
 };
+
+/// The default time limit for a load if the volume is lost. Giving up sooner would bring no task back.
+const LONGEST_LOAD: Duration = Duration::from_secs(24 * 3600);
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
@@ -26,8 +35,12 @@ pub struct VolumeRestore {
     pub name: String,
     /// The name or the identifier of the node that gets the data; `None` lets [`plan_restore`] choose.
     pub node: Option<String>,
-    /// A command for `sh -c` in a task of the volume. It is required for a dump, which it gets as its input.
+    /// A command for `sh -c` that gets a dump as its input in the running task of the volume.
     pub load: Option<String>,
+    /// Replaces the load command that a dump carries.
+    pub load_with: Option<String>,
+    /// Whether the data only goes into a scratch volume.
+    pub is_rehearsal: bool,
     /// Whether existing data may be replaced.
     pub replace: bool,
     /// The restore fails if the tasks take longer to stop.
@@ -35,25 +48,19 @@ pub struct VolumeRestore {
 }
 
 impl VolumeRestore {
-    /// A restore of files that replaces any data, with the default node and time limit.
+    /// A restore that replaces any data, with the default node and time limit.
     #[must_use]
     pub fn of(name: &str) -> Self {
         Self {
             name: name.to_owned(),
             node: None,
             load: None,
+            load_with: None,
+            is_rehearsal: false,
             replace: true,
             max_stop: Operation::MAX_STOP,
         }
     }
-}
-
-/// What a user has given.
-struct Opened {
-    /// `None` for a plain tar archive.
-    header: Option<Header>,
-    /// A backup's content ends only if the whole backup is intact.
-    content: Box<dyn Read + Send>,
 }
 
 impl Volumes {
@@ -70,37 +77,37 @@ impl Volumes {
     ) -> Result<VolumeDone> {
         let key = key.clone();
         let opened = blocking(move || open(input, &key)).await?;
-        let state = self.current().await;
-        let header = opened.header.as_ref();
-        match (header.map(|it| it.kind), &request.load) {
+        match (opened.header.as_ref().map(|it| it.kind), &request.load) {
             (Some(sealed::Kind::Cluster | sealed::Kind::Images), _) => Err(failed(
                 "this is the backup of a cluster: use `swarmlet cluster restore`",
             )),
-            (Some(sealed::Kind::Dump), Some(command)) => {
-                self.load(&state, request, command, opened).await
+            (_, load) if !opened.is_dump() && (load.is_some() || request.load_with.is_some()) => {
+                Err(failed(
+                    "this backup contains files, not a dump: restore it without --load and --load-with",
+                ))
             }
-            (Some(sealed::Kind::Dump), None) => Err(failed(format_args!(
-                "this backup is the output of `{}`: start the service of volume {}, then repeat the restore with \
-                 --load COMMAND, which gets that output as its input",
-                opened.label(DUMP).unwrap_or("a command"),
-                request.name
+            _ if request.is_rehearsal => Box::pin(self.rehearse(request, opened)).await,
+            (_, Some(pair)) if Dump::is_pair(pair) => Err(failed(format_args!(
+                "--load {pair} would first delete all databases of the running task: use --load-with {pair}"
             ))),
-            (_, Some(_)) => Err(failed(
-                "this backup contains files, not a dump: restore it without --load",
-            )),
-            (_, None) => self.replace(&state, request, opened).await,
+            (_, Some(command)) => Box::pin(self.load(request, command, opened)).await,
+            (_, None) => Box::pin(self.replace(request, opened)).await,
         }
     }
 
     async fn load(
         &self,
-        state: &State,
         request: &VolumeRestore,
         command: &str,
         opened: Opened,
     ) -> Result<VolumeDone> {
         let (name, origin) = (&request.name, opened.origin());
-        let task = running_user(state, name)?;
+        let state = self.free(name).await?;
+        let task = running_user(&state, name).map_err(|refused| {
+            failed(format_args!(
+                "{refused}. With --load-with in place of --load, no task needs to run"
+            ))
+        })?;
         let mut node = self.connect(&planned(task.node.as_ref())?).await?;
         let place = format!("task {} on {}", task.name(), node.hostname);
         if !request.replace {
@@ -108,33 +115,56 @@ impl Volumes {
                 "This loads {origin} into {place}, which changes the data of volume {name}."
             )));
         }
+        let lock = new_operation(plan_load(name, task), request.max_stop)?;
+        let lock = match schema::tracks_data(&state) {
+            true => Some(self.begin(lock).await?),
+            false => None,
+        };
         self.note(format!("loading {origin} into {place}"));
-        let load = recorded(state, name, Kind::Load(program(task, name, command)));
-        let bytes = size(send(&mut node, load, opened.content).await?.bytes);
+        let program = program(task, name, command);
+        let load = recorded(&state, name, Kind::Load(program));
+        // The command continues without the client, so the lock must, too.
+        let loaded = tokio::spawn(async move {
+            let sent = send(&mut node, load, opened.content);
+            let Some(lock) = lock else { return sent.await };
+            let loaded = lock.run(sent).await?;
+            // The load has succeeded, even if the lock ends only with its lease.
+            drop(lock.take(Action::Succeed, Phase::Succeeded).await);
+            Ok(loaded)
+        });
+        let loaded = loaded.await.map_err(failed)??;
         Ok(VolumeDone {
-            summary: format!("Loaded {origin} into {place}: {bytes}."),
-            services: Vec::new(),
+            summary: format!("Loaded {origin} into {place}: {}.", size(loaded.bytes)),
+            warnings: loaded.warnings,
+            ..VolumeDone::default()
         })
     }
 
-    async fn replace(
-        &self,
-        state: &State,
-        request: &VolumeRestore,
-        opened: Opened,
-    ) -> Result<VolumeDone> {
+    async fn replace(&self, request: &VolumeRestore, opened: Opened) -> Result<VolumeDone> {
         let (name, origin) = (&request.name, opened.origin());
+        let state = &*self.free(name).await?;
         let target = request.node.as_deref().map(|it| named_node(state, it));
         let plan = plan_restore(state, name, target.transpose()?)?;
-        let mut node = self.connect(&planned(plan.target.as_ref())?).await?;
+        let mut operation = new_operation(plan, request.max_stop)?;
+        operation.data = opened
+            .data(state, name)
+            .filter(|_| schema::tracks_data(state));
+        let loading = Loading::plan(state, request, &opened, &operation)?;
+        let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let found = node.ask(any_copy(name, Kind::Measure(NOTHING))).await?;
-        let hostname = node.hostname.clone();
+        let hostname = &node.hostname;
+        if loading.is_some() {
+            operation.kept_as = Some(format!("{name}-before-{}", time_name(self.raft.now())));
+            if request.max_stop == Operation::MAX_STOP && !loader::has_fallback(state, &operation) {
+                operation.max_stop = LONGEST_LOAD;
+            }
+        }
         let unused = unused_name(state, name);
         // The name in the backup is not mistyped: its service may be deployed afterwards.
         let is_own_name = opened.header.as_ref().is_some_and(|it| it.name == *name);
-        let doubt = unused.clone().filter(|_| !is_own_name);
-        let reasons = loss(state, &plan, &hostname, &found).into_iter();
-        let reasons: Vec<String> = reasons.chain(doubt).collect();
+        let mut reasons = Vec::from_iter(loading.as_ref().map(Loading::describe));
+        reasons.extend(loss(state, &operation, hostname, &found));
+        reasons.extend(unused.clone().filter(|_| !is_own_name));
         if !reasons.is_empty() && !request.replace {
             return Err(VolumeError::Unconfirmed(format!(
                 "This restores volume {name} on {hostname} from {origin}. {}",
@@ -144,152 +174,152 @@ impl Volumes {
         if let Some(unused) = unused {
             self.note(unused);
         }
-        let needed = opened.label(BYTES).and_then(|bytes| bytes.parse().ok());
-        let driven = self.begin(plan, request.max_stop).await?;
-        let operation = &driven.operation;
+        let driven = self.begin(operation).await?;
+        self.exchange(driven, node, opened, loading, &found).await
+    }
+
+    /// Carries a restore out. `found` describes the files that it replaces.
+    async fn exchange(
+        &self,
+        driven: Driven,
+        mut node: NodeLink,
+        opened: Opened,
+        loading: Option<Loading>,
+        found: &v1::VolumeReply,
+    ) -> Result<VolumeDone> {
+        let (operation, state) = (&driven.operation, self.raft.state());
+        let (name, origin, hostname) = (
+            &operation.volumes[0],
+            opened.origin(),
+            node.hostname.clone(),
+        );
+        let work = async {
+            let mut staged = self.stage(operation, opened, &mut node).await?;
+            let services = driven.hold().await?;
+            if let Some(loading) = &loading {
+                staged = self.make_files(loading, operation, &mut node).await?;
+            }
+            driven.take(Action::Install, Phase::Installing).await?;
+            Ok((staged, services))
+        };
+        let (staged, services) = driven.run(work).await?;
+        driven.installed().await?;
+        let (files, bytes) = (staged.files, size(staged.bytes));
+        let mut said = vec![format!(
+            "Restored volume {name} on {hostname} from {origin}: {files} files, {bytes}."
+        )];
+        if let Some(kept) = operation.kept_as.as_ref().filter(|_| found.files > 0) {
+            let is = if driven.tidied().await {
+                "is"
+            } else {
+                "will be"
+            };
+            said.push(format!(
+                "The earlier data {is} in volume {kept}: `swarmlet volume rm --node {hostname} {kept}` deletes it."
+            ));
+        }
+        let is_other = |it: &Volume| it.last_backup.is_some() && operation.data != Some(it.data());
+        if state.backup_schedule().is_some() && state.volume(name).is_some_and(is_other) {
+            said.push("The newest set has the earlier data: check the volume, then run `swarmlet cluster backups run`.".to_owned());
+        }
+        Ok(VolumeDone {
+            warnings: staged.warnings,
+            ..VolumeDone::new(driven.with_stranded(said.join(" ")), services)
+        })
+    }
+
+    async fn rehearse(&self, request: &VolumeRestore, opened: Opened) -> Result<VolumeDone> {
+        let (origin, began) = (opened.origin(), Instant::now());
+        let state = &*self.current().await;
+        let target = request.node.as_deref().map(|it| named_node(state, it));
+        let plan = plan_verify(state, &request.name, target.transpose()?)?;
+        let operation = new_operation(plan, request.max_stop)?;
+        let loading = Loading::plan(state, request, &opened, &operation)?;
+        let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
+        let driven = self.begin(operation).await?;
+        let work = async {
+            let mut staged = self.stage(&driven.operation, opened, &mut node).await?;
+            if let Some(loading) = &loading {
+                staged = self
+                    .make_files(loading, &driven.operation, &mut node)
+                    .await?;
+            }
+            driven.take(Action::Succeed, Phase::Succeeded).await?;
+            Ok(staged)
+        };
+        let staged = driven.run(work).await?;
+        let (files, bytes, time) = (staged.files, size(staged.bytes), seconds(began.elapsed()));
+        let is = if driven.tidied().await {
+            "is"
+        } else {
+            "will be"
+        };
+        Ok(VolumeDone {
+            summary: format!(
+                "Verified {origin} on {}: {files} files, {bytes}, restored in {time}. The scratch volume {is} removed.",
+                node.hostname
+            ),
+            warnings: staged.warnings,
+            ..VolumeDone::default()
+        })
+    }
+
+    /// Brings all of a backup to the node, next to the volume: the unpacked files, or the dump.
+    async fn stage(
+        &self,
+        operation: &Operation,
+        opened: Opened,
+        node: &mut NodeLink,
+    ) -> Result<v1::VolumeReply> {
+        let (name, origin) = (&operation.volumes[0], opened.origin());
+        // A loaded database is often much smaller than the one that was dumped, so a restore tries its luck.
+        let is_binding = !opened.is_dump() || operation.kind == OperationKind::Verify;
+        let needed = opened.label(BYTES).filter(|_| is_binding);
+        let needed = needed.and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
         let stage = v1::VolumeRequest {
             labels: opened.volume_labels(),
             ..staged(operation, name, Kind::Stage(NOTHING))
         };
-        let work = async {
-            let disk = node.ask(stage).await?;
-            node.check_room(&disk, needed.unwrap_or(0))?;
-            self.note(format!("unpacking {origin} on {hostname}"));
-            let unpack = staged(operation, name, Kind::Unpack(NOTHING));
-            let unpacked = send(&mut node, unpack, opened.content).await?;
-            let services = driven.hold().await?;
-            driven.take(Action::Install, Phase::Installing).await?;
-            Ok((unpacked, services))
-        };
-        let (unpacked, services) = driven.run(work).await?;
-        driven.installed().await?;
-        let (files, bytes) = (unpacked.files, size(unpacked.bytes));
-        let summary =
-            format!("Restored volume {name} on {hostname} from {origin}: {files} files, {bytes}.");
-        let summary = driven.with_stranded(summary);
-        Ok(VolumeDone { summary, services })
-    }
-}
-
-impl Opened {
-    fn label(&self, name: &str) -> Option<&str> {
-        Some(self.header.as_ref()?.labels.get(name)?)
-    }
-
-    fn volume_labels(&self) -> BTreeMap<String, String> {
-        let all = self.header.iter().flat_map(|header| &header.labels);
-        all.filter_map(|(name, value)| Some((name.strip_prefix(LABEL)?.to_owned(), value.clone())))
-            .collect()
-    }
-
-    fn origin(&self) -> String {
-        let Some(header) = &self.header else {
-            return "a tar archive".to_owned();
-        };
-        let age = header.time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let time = Timestamp(0).after(age);
-        format!("the backup of {} from {time}", header.name)
+        let disk = node.ask(stage).await?;
+        node.check_room(&disk, needed)?;
+        self.note(format!("unpacking {origin} on {}", node.hostname));
+        if !opened.is_dump() {
+            return send(
+                node,
+                staged(operation, name, Kind::Unpack(NOTHING)),
+                opened.content,
+            )
+            .await;
+        }
+        let dump = send(
+            node,
+            staged(operation, name, Kind::Receive(NOTHING)),
+            opened.content,
+        )
+        .await?;
+        node.check_room(&dump, if needed > 0 { needed } else { dump.bytes })?;
+        Ok(dump)
     }
 }
 
 /// The data that tasks lose by a restore; `None` if there is none.
-fn loss(state: &State, plan: &Plan, hostname: &str, found: &v1::VolumeReply) -> Option<String> {
-    let elsewhere = state.volume(&plan.volumes[0]);
-    let elsewhere = elsewhere.filter(|_| plan.source != plan.target);
+fn loss(
+    state: &State,
+    operation: &Operation,
+    hostname: &str,
+    found: &v1::VolumeReply,
+) -> Option<String> {
+    let elsewhere = state.volume(&operation.volumes[0]);
+    let elsewhere = elsewhere.filter(|_| operation.source != operation.target);
     let left = elsewhere.map(|it| format!("The data on {} is no longer used.", it.hostname));
     let deleted = (found.files > 0).then(|| {
         let (files, bytes) = (found.files, size(found.bytes));
-        format!("The {files} files ({bytes}) that it has on {hostname} are deleted.")
+        let fate = match operation.kept_as {
+            Some(_) => "kept in another volume",
+            None => "deleted",
+        };
+        format!("The {files} files ({bytes}) that it has on {hostname} are {fate}.")
     });
     let parts: Vec<String> = deleted.into_iter().chain(left).collect();
     (!parts.is_empty()).then(|| parts.join(" "))
-}
-
-/// Recognises the format by the first block.
-fn open(mut input: impl Read + Send + 'static, key: &Key) -> Result<Opened> {
-    let mut start = Vec::new();
-    let read = input.by_ref().take(512).read_to_end(&mut start);
-    read.map_err(failed)?;
-    let is_tar = start.get(257..262) == Some(b"ustar".as_slice());
-    if start.is_empty() {
-        return Err(failed("the backup is empty: check the name of the file"));
-    }
-    if !is_tar && !start.starts_with(b"age-encryption.org/") {
-        return Err(failed(
-            "this is neither a swarmlet backup nor a tar archive. Unpack a compressed archive first, as in \
-             `gunzip -c FILE | swarmlet volume restore --yes VOLUME -`",
-        ));
-    }
-    let whole = Cursor::new(start).chain(input);
-    if is_tar {
-        return Ok(Opened {
-            header: None,
-            content: Box::new(whole),
-        });
-    }
-    let reader = sealed::Reader::open(whole, key).map_err(|error| match error {
-        sealed::Error::WrongKey => failed(format_args!("{error}, with --key-file")),
-        _ => failed(error),
-    })?;
-    Ok(Opened {
-        header: Some(reader.header().clone()),
-        content: Box::new(reader),
-    })
-}
-
-/// Sends a request with a body. The body gets its end only if all of `content` could be read.
-async fn send(
-    node: &mut NodeLink,
-    request: v1::VolumeRequest,
-    mut content: Box<dyn Read + Send>,
-) -> Result<v1::VolumeReply> {
-    node.send(request).await?;
-    let mut body = node.link.output.writer();
-    let sent = blocking(move || {
-        let mut buffer = vec![0; 256 << 10];
-        // If the node takes no more, its reply has the reason.
-        loop {
-            match content.read(&mut buffer).map_err(failed)? {
-                0 => return Ok(body.finish().is_ok()),
-                length if body.write_all(&buffer[..length]).is_err() => return Ok(false),
-                _ => {}
-            }
-        }
-    });
-    Ok(tokio::try_join!(sent, node.reply())?.1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_backups_and_tar_archives_are_opened() {
-        let key = Key::generate();
-        let check = |bytes: Vec<u8>| match open(Cursor::new(bytes), &key) {
-            Ok(opened) => opened.origin(),
-            Err(error) => error.to_string(),
-        };
-        let mut tar = vec![0; 1024];
-        // Zeros are a valid archive without files, which would empty the volume.
-        assert!(check(tar.clone()).starts_with("this is neither"));
-        tar[257..262].copy_from_slice(b"ustar");
-        assert_eq!(check(tar), "a tar archive");
-        assert!(check(Vec::new()).starts_with("the backup is empty"));
-        let header = Header {
-            kind: sealed::Kind::Volume,
-            cluster: String::new(),
-            name: "data".to_owned(),
-            time: UNIX_EPOCH,
-            labels: BTreeMap::new(),
-        };
-        let backup = |key| {
-            let writer = sealed::Writer::new(Vec::new(), key, &header).unwrap();
-            writer.finish().unwrap().0
-        };
-        let expected = "the backup of data from 1970-01-01T00:00:00.000Z";
-        assert_eq!(check(backup(&key)), expected);
-        let other = Key::generate();
-        assert!(check(backup(&other)).ends_with("with --key-file"));
-    }
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
 use swarmlet_aws::store::Store;
+use swarmlet_core::backup_schedule::marked;
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
-use swarmlet_core::model::Location;
+use swarmlet_core::model::{BackupMethod, Dump, Location};
 use swarmlet_proto::bulk::{self, Answer, Link};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_data_server::VolumeData;
@@ -25,6 +26,7 @@ type Answered<T> = std::result::Result<Response<T>, Status>;
 impl VolumeData for Volumes {
     type BackUpStream = Answer;
     type RestoreStream = Answer;
+    type RecoverStream = Answer;
     type RelocateStream = Answer;
 
     async fn back_up(&self, call: Call) -> Answered<Answer> {
@@ -32,6 +34,10 @@ impl VolumeData for Volumes {
     }
 
     async fn restore(&self, call: Call) -> Answered<Answer> {
+        Ok(self.serve(call, restore))
+    }
+
+    async fn recover(&self, call: Call) -> Answered<Answer> {
         Ok(self.serve(call, restore))
     }
 
@@ -43,12 +49,22 @@ impl VolumeData for Volumes {
         &self,
         request: Request<v1::Command>,
     ) -> Answered<v1::OperationProposed> {
-        use v1::command::Kind;
-        let command = match request.into_inner().kind {
-            Some(Kind::BeginOperation(new)) => Command::BeginOperation(Box::new(new.try_into()?)),
-            Some(Kind::StepOperation(step)) => Command::StepOperation(step.try_into()?),
-            _ => return Err(Status::invalid_argument("not a command of an operation")),
-        };
+        let command = request
+            .into_inner()
+            .kind
+            .map(Command::try_from)
+            .transpose()?;
+        let state = self.raft.state();
+        let command = command.filter(|command| match command {
+            Command::BeginOperation(_) | Command::StepOperation(_) | Command::NoteBackup(_) => true,
+            Command::CreateService { spec, .. } => spec.task.is_loader(),
+            Command::RemoveService { id } => {
+                state.service(id).is_none_or(|it| it.spec.task.is_loader())
+            }
+            _ => false,
+        });
+        let command =
+            command.ok_or_else(|| Status::invalid_argument("not a command of an operation"))?;
         let version = self.propose_here(command).await?.0;
         Ok(Response::new(v1::OperationProposed { version }))
     }
@@ -78,6 +94,7 @@ impl Volumes {
             let kind = match result {
                 Ok(done) => Kind::Done(done),
                 Err(VolumeError::Unconfirmed(question)) => Kind::Question(question),
+                Err(VolumeError::Undecided(sets)) => Kind::Choices(v1::VolumeChoices { sets }),
                 Err(VolumeError::Failed(reason)) => {
                     tracing::warn!(reason, "an operation on a volume has failed");
                     return client.fail(reason).await;
@@ -92,65 +109,115 @@ impl Volumes {
 
 async fn back_up(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let asked: v1::BackUpVolumeRequest = link.input.message().await.map_err(failed)?;
+    let volumes = volumes.waiting(asked.max_wait_ms);
+    let state = volumes.raft.state();
+    let mut dump = asked.dump.map(|it| Dump::new(&it, asked.load.as_deref()));
+    if let Some(BackupMethod::Dump(mark)) = marked(&state).remove(&asked.name)
+        && let Some(dump) = dump.as_mut().filter(|it| it.command == mark.command)
+    {
+        dump.load = dump.load.take().or(mark.load);
+    }
     let request = VolumeBackup {
-        name: asked.name,
-        dump: asked.dump,
+        dump,
         max_stop: Duration::from_millis(asked.max_stop_ms),
+        ..VolumeBackup::of(&asked.name)
     };
-    let key = (volumes.key)(&volumes.raft.state())?;
     let Some(given) = asked.location else {
-        let (body, _, done) = volumes
+        let key = (volumes.key)(&state)?;
+        let (body, note, mut done) = volumes
             .back_up(&request, &key, link.output.writer())
             .await?;
         blocking(move || body.finish().map_err(failed)).await?;
+        volumes.record(note, &mut done).await;
         return Ok(message(done));
     };
-    let state = volumes.raft.state();
     let cluster = state
         .cluster()
         .ok_or_else(|| failed("there is no cluster"))?;
-    let item = Item::Volume(request.name.clone());
-    let location = backup_sets::target(&bucket(&given)?, &cluster.id, volumes.raft.now(), &item);
+    let (given, item, now) = (
+        bucket(&given)?,
+        Item::Volume(asked.name),
+        volumes.raft.now(),
+    );
     let store = Store::from_environment();
     // No task stops for a backup that cannot be stored.
-    store.check(&location).await.map_err(failed)?;
-    let upload = store.put(&location).await.map_err(failed)?.blocking();
-    let (upload, _, done) = volumes.back_up(&request, &key, upload).await?;
-    upload.into_inner().finish().await.map_err(failed)?;
-    Ok(v1::VolumeDone {
-        location: location.to_string(),
-        ..message(done)
-    })
+    store
+        .check(&backup_sets::target(&given, &cluster.id, now, &item))
+        .await?;
+    let place = match backup_sets::names_object(&given) {
+        true => given,
+        false => backup_sets::set_location(&given, &cluster.id, now),
+    };
+    Ok(message(volumes.store(&request, &store, &place).await?))
 }
 
 async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let asked: v1::RestoreVolumeRequest = link.input.message().await.map_err(failed)?;
+    let volumes = volumes.waiting(asked.max_wait_ms);
     let key = match &asked.key {
         Some(text) => text.parse::<Key>().map_err(failed)?,
         None => (volumes.key)(&volumes.raft.state())?,
     };
     let request = VolumeRestore {
-        name: asked.name,
-        node: asked.node,
-        load: asked.load,
+        name: asked.name.clone(),
+        node: asked.node.clone(),
+        load: asked.load.clone(),
+        load_with: asked.load_with.clone(),
+        is_rehearsal: asked.is_rehearsal,
         replace: asked.replace,
         max_stop: Duration::from_millis(asked.max_stop_ms),
     };
-    let Some(given) = asked.location else {
-        let done = volumes.restore(&request, &key, link.input.reader()).await?;
-        return Ok(message(done));
+    let given = match asked.location.as_deref() {
+        None => return Ok(message(volumes.restore(&request, &key, link.input.reader()).await?)),
+        Some("") => backup_sets::usual_place(&*volumes.current().await, &asked.name).ok_or_else(|| {
+            failed("the cluster makes no scheduled backups, and knows none in a bucket: name a file or s3://BUCKET/PREFIX")
+        })?,
+        Some(given) => bucket(given)?,
     };
-    let (state, store) = (volumes.raft.state(), Store::from_environment());
-    let (given, item) = (bucket(&given)?, Item::Volume(request.name.clone()));
-    let own = state.cluster().map(|cluster| &cluster.id);
-    let location = store.find(&given, &item, own).await.map_err(failed)?;
-    let download = store.get(&location).await.map_err(failed)?.blocking();
+    let restored = restore_stored(&volumes, &request, &key, given, &asked).await;
+    if matches!(
+        restored,
+        Err(VolumeError::Unconfirmed(_) | VolumeError::Undecided(_))
+    ) {
+        volumes.keep_sets().await?;
+    }
+    restored.map(message)
+}
+
+async fn restore_stored(
+    volumes: &Volumes,
+    request: &VolumeRestore,
+    key: &Key,
+    given: Location,
+    asked: &v1::RestoreVolumeRequest,
+) -> Result<VolumeDone> {
+    let store = Store::from_environment();
+    let (location, doubts) = match (backup_sets::names_object(&given), &asked.set) {
+        (false, _) => volumes.choose(&store, &given, asked).await?,
+        (true, None) => (given, Vec::new()),
+        (true, Some(_)) => {
+            return Err(failed(format_args!(
+                "{given} is one backup: leave out --set, or name a prefix"
+            )));
+        }
+    };
+    let download = store.get(&location).await?.blocking();
     volumes.note(format!("reading {location}"));
-    Ok(message(volumes.restore(&request, &key, download).await?))
+    match volumes.restore(request, key, download).await {
+        Err(VolumeError::Unconfirmed(question)) => Err(VolumeError::Unconfirmed(
+            [vec![question], doubts].concat().join(" "),
+        )),
+        done => {
+            let mut done = done?;
+            done.warnings.extend(doubts);
+            Ok(done)
+        }
+    }
 }
 
 async fn move_volume(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     let asked: v1::MoveVolumeRequest = link.input.message().await.map_err(failed)?;
+    let volumes = volumes.waiting(asked.max_wait_ms);
     let request = VolumeMove {
         name: asked.name,
         node: asked.node,
@@ -178,7 +245,8 @@ fn bucket(text: &str) -> Result<Location> {
 fn message(done: VolumeDone) -> v1::VolumeDone {
     v1::VolumeDone {
         summary: done.summary,
-        location: String::new(),
+        location: done.location,
+        warnings: done.warnings,
         services: done.services,
     }
 }

@@ -18,8 +18,9 @@ const CONVERSIONS: &str = "../src/convert/settings.rs";
 
 /// Messages with a secret in them. Their `Debug` is written by hand, so that no log line, no
 /// error and no failed assertion ever shows it.
-const SECRET: [&str; 17] = [
+const SECRET: [&str; 18] = [
     "AwsProof",
+    "BackupKey",
     "BulkFrame",
     "ExecInput",
     "ExecStart",

@@ -1,17 +1,18 @@
 //! Converts the schedule of backups.
 
-use swarmlet_core::model::{BackupFailure, BackupSchedule, GoodBackup, Location};
+use swarmlet_core::model::{BackupFailure, BackupSchedule, BackupTime, GoodBackup, Location};
 
 use super::field::{self, Field, nested, record};
 use crate::v1;
 
 record!(BackupSchedule {
-    version, destination, keep, last_good, last_failure, failures;
+    version, destination, keep, last_good, last_failure, failures, at, verifies;
     interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
 });
 record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
 record!(BackupFailure { reason; set = set_ms, at = at_ms });
-nested!(BackupFailure, GoodBackup);
+record!(BackupTime { time, timezone; next = next_ms });
+nested!(BackupFailure, BackupTime, GoodBackup);
 
 impl Field<String> for Location {
     fn encode(&self) -> String {

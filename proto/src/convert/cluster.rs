@@ -1,6 +1,6 @@
 //! Converts the cluster, including secrets that must never be printed.
 
-use swarmlet_core::model::{AwsTrust, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
+use swarmlet_core::model::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 
 use super::Malformed;
 use super::field::{array, malformed, nested, record};
@@ -8,7 +8,7 @@ use crate::v1;
 
 record!(Cluster {
     id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation,
-    is_backup_key_shown, returning;
+    is_backup_key_shown, backup_key, returning;
     created_at = created_at_ms
 });
 record!(ClusterSpec {
@@ -22,7 +22,8 @@ record!(AwsTrust {
     manager_roles,
     worker_roles
 });
-nested!(AwsTrust, ClusterSpec, RootCa, JoinSecret);
+record!(BackupKey { text });
+nested!(AwsTrust, BackupKey, ClusterSpec, RootCa, JoinSecret);
 
 impl From<&RootCa> for v1::RootCa {
     fn from(root: &RootCa) -> Self {

@@ -78,6 +78,7 @@ impl From<&Command> for v1::Command {
                 })
             }
             Command::ShowBackupKey => Kind::ShowBackupKey(v1::ShowBackupKey {}),
+            Command::ReplaceBackupKey(key) => Kind::ReplaceBackupKey(key.into()),
             Command::Restore(restoration) => Kind::Restore(restoration.as_ref().into()),
             Command::EndReturn { volume } => Kind::EndReturn(volume.clone()),
             Command::Lead(leader) => Kind::Lead(leader.into()),
@@ -139,6 +140,7 @@ impl From<&Command> for v1::Command {
                 Kind::RemoveVolume(v1::RemoveVolume { name: name.clone() })
             }
             Command::BeginOperation(new) => Kind::BeginOperation(new.as_ref().into()),
+            Command::NoteBackup(note) => Kind::NoteBackup(note.as_ref().into()),
             Command::StepOperation(step) => Kind::StepOperation(step.into()),
             Command::RemoveNetwork { id } => {
                 Kind::RemoveNetwork(v1::RemoveNetwork { id: id.to_string() })
@@ -322,6 +324,7 @@ impl TryFrom<Kind> for Command {
                 secret: required("secret", m.secret)?,
             },
             Kind::ShowBackupKey(_) => Self::ShowBackupKey,
+            Kind::ReplaceBackupKey(m) => Self::ReplaceBackupKey(m.try_into()?),
             Kind::Restore(m) => Self::Restore(Box::new(m.try_into()?)),
             Kind::EndReturn(volume) => Self::EndReturn { volume },
             Kind::Lead(m) => Self::Lead(m.try_into()?),
@@ -387,6 +390,7 @@ impl TryFrom<Kind> for Command {
             Kind::RemoveVolumeCopy(m) => Self::RemoveVolumeCopy(Box::new(m.try_into()?)),
             Kind::RemoveVolume(m) => Self::RemoveVolume { name: m.name },
             Kind::BeginOperation(m) => Self::BeginOperation(Box::new(m.try_into()?)),
+            Kind::NoteBackup(m) => Self::NoteBackup(Box::new(m.try_into()?)),
             Kind::StepOperation(m) => Self::StepOperation(m.try_into()?),
             Kind::RemoveNetwork(m) => Self::RemoveNetwork {
                 id: id("id", &m.id, NetworkId::parse)?,

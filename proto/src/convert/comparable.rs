@@ -50,6 +50,8 @@ const LATER: &[(u32, &Path)] = &[
     // cluster.is_backup_key_shown and returning
     (2, &[2, 150]),
     (2, &[2, 151]),
+    // cluster.backup_key
+    (3, &[2, 460]),
     // images, blobs, and `stored_image` of the containers of services and tasks
     (2, &[230]),
     (2, &[231]),
@@ -77,10 +79,23 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[901, 3, 440]),
     // operations
     (2, &[140]),
+    // operations.data and kept_as, volumes.data_since and last_backup
+    (3, &[140, 450]),
+    (3, &[140, 451]),
+    (3, &[500, 450]),
+    (3, &[500, 451]),
+    // operations.bars_work, tasks.interruption and node_volumes.volumes.stamp
+    (3, &[140, 490]),
+    (3, &[5, 490]),
+    (3, &[100, 3, 490]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier
     (2, &[120]),
+    // notifier.ping, and end_due_at_ms and recoveries of its incidents
+    (3, &[120, 480]),
+    (3, &[120, 4, 480]),
+    (3, &[120, 4, 481]),
     // tasks.private_ports. It has no feature: `apply` sets it only once schema 2 is in use.
     (2, &[5, 120]),
     // services.runs, and `triggers` of a service's `spec` and `previous_spec`
@@ -89,6 +104,9 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[4, 8, 340]),
     // backup_schedule
     (2, &[160]),
+    // backup_schedule.at and verifies
+    (3, &[160, 480]),
+    (3, &[160, 481]),
     // tasks.networks.mtu
     (2, &[5, 400, 6]),
     // nodes.problems.impaired
@@ -107,6 +125,8 @@ const LATER: &[(u32, &Path)] = &[
     // deployments.provenance and images.built_by
     (3, &[900, 30]),
     (3, &[230, 6]),
+    // blobs.saved_in
+    (3, &[231, 470]),
     // tasks.status.container.probed and memory_kill_ms
     (2, &[5, 12, 5, 6]),
     (2, &[5, 12, 5, 7]),

@@ -8,9 +8,9 @@ use super::field::{mirrored, record};
 use crate::v1;
 
 record!(Operation {
-    id, version, kind, volumes, phase, error, is_tidy, is_copied;
+    bars_work, id, version, kind, volumes, phase, error, is_tidy, is_copied, kept_as;
     source = source_id, target = target_id, since = since_ms, renewed_at = renewed_at_ms,
-    held_at = held_at_ms, max_stop = max_stop_ns
+    held_at = held_at_ms, max_stop = max_stop_ns, data = data_ms
 });
 record!(OperationStep {
     id,
@@ -21,7 +21,9 @@ record!(OperationStep {
 mirrored!(OperationKind {
     Backup,
     Restore,
-    Move
+    Move,
+    Load,
+    Verify
 });
 mirrored!(OperationPhase {
     Preparing,
@@ -33,6 +35,7 @@ mirrored!(OperationPhase {
 });
 mirrored!(OperationAction {
     Renew,
+    BarWork,
     Hold,
     Confirm,
     Install,

@@ -10,6 +10,7 @@ record!(Restoration {
     changes,
     volumes,
     account,
+    blobs,
     certificates
 });
 record!(Returning { set, volumes });

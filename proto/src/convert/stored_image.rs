@@ -1,8 +1,8 @@
 //! Converts stored images and blobs.
 
 use swarmlet_core::model::{
-    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, StackBuild, StoredImage,
-    Timestamp,
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, SavedBlobs, StackBuild,
+    StoredImage, Timestamp,
 };
 
 use super::Malformed;
@@ -19,10 +19,11 @@ record!(ImageVariant {
 record!(StoredImage {
     name, content, was_used, built_by; pushed_at = pushed_at_ms, replaced_at = replaced_at_ms
 });
-record!(Blob { digest, bytes, holders; leased_until = leased_until_ms });
+record!(Blob { digest, bytes, holders, saved_in; leased_until = leased_until_ms });
+record!(SavedBlobs { folder, digests });
 record!(BlobCopy { digest, bytes; node = node_id });
 record!(StackBuild { stack; began_at = began_at_ms });
-nested!(ImageContent, ImageVariant, StackBuild);
+nested!(ImageContent, ImageVariant, SavedBlobs, StackBuild);
 
 impl Field<String> for Digest {
     fn encode(&self) -> String {

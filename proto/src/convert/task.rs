@@ -60,6 +60,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         private_ports: task.private_ports,
         moving: task.moving,
         volume_identities: task.volume_identities.clone(),
+        interruption: task.interruption.clone(),
         home_node_id: task.home.as_ref().map(ToString::to_string),
         networks: task.networks.encode(),
     }
@@ -96,6 +97,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         private_ports: message.private_ports,
         moving: message.moving,
         volume_identities: message.volume_identities,
+        interruption: message.interruption,
         networks: Field::decode("networks", message.networks)?,
     })
 }

@@ -1,21 +1,28 @@
 //! Converts volumes.
 
 use swarmlet_core::model::{
-    NodeVolumes, ReportedVolume, Volume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport,
+    BackupNote, LastBackup, NodeVolumes, ReportedVolume, Volume, VolumeCopy, VolumeList,
+    VolumeRemoval, VolumeReport, VolumeStamp,
 };
 
 use super::field::{nested, record};
 use crate::v1;
 
 record!(Volume {
-    name, version, hostname, is_per_node, identity; created_at = created_at_ms, node = node_id
+    name, version, hostname, is_per_node, identity, last_backup;
+    created_at = created_at_ms, node = node_id, data_since = data_since_ms
 });
+record!(LastBackup { location, bytes, is_dump, shrunk_from; at = at_ms });
+record!(BackupNote { volume, backup; data = data_ms });
 record!(ReportedVolume {
     name,
     identity,
     driver,
-    is_shared
+    is_shared,
+    stamp
 });
+record!(VolumeStamp { identity, hostname; since = since_ms });
+nested!(VolumeStamp);
 record!(VolumeRemoval {
     name,
     identity,
@@ -30,4 +37,4 @@ record!(VolumeList {
     refused
 });
 record!(VolumeCopy { name, identity; node = node_id });
-nested!(ReportedVolume, VolumeRemoval);
+nested!(LastBackup, ReportedVolume, VolumeRemoval);

@@ -22,6 +22,19 @@ pub struct BackupSchedule {
     pub last_failure: ::core::option::Option<BackupFailure>,
     #[prost(uint32, tag = "10")]
     pub failures: u32,
+    #[prost(message, optional, tag = "480")]
+    pub at: ::core::option::Option<BackupTime>,
+    #[prost(bool, tag = "481")]
+    pub verifies: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupTime {
+    #[prost(string, tag = "1")]
+    pub time: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub timezone: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub next_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GoodBackup {
@@ -62,6 +75,13 @@ pub struct ConfigureBackupsRequest {
     pub interval_ns: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "3")]
     pub keep: ::core::option::Option<u32>,
+    /// `HH:MM` or `none`.
+    #[prost(string, optional, tag = "480")]
+    pub at: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "481")]
+    pub timezone: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "482")]
+    pub verifies: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectBackupsRequest {}
@@ -4014,6 +4034,8 @@ pub struct Task {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(string, optional, tag = "490")]
+    pub interruption: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<TaskNetwork>,
 }
@@ -4134,6 +4156,32 @@ pub struct Volume {
     /// Absent until the node has reported the volume.
     #[prost(string, optional, tag = "100")]
     pub identity: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "450")]
+    pub data_since_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "451")]
+    pub last_backup: ::core::option::Option<LastBackup>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastBackup {
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(string, tag = "2")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    #[prost(bool, tag = "4")]
+    pub is_dump: bool,
+    #[prost(uint64, optional, tag = "5")]
+    pub shrunk_from: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupNote {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub data_ms: u64,
+    #[prost(message, optional, tag = "3")]
+    pub backup: ::core::option::Option<LastBackup>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Network {
@@ -4282,6 +4330,15 @@ pub struct Cluster {
     pub is_backup_key_shown: bool,
     #[prost(message, optional, tag = "151")]
     pub returning: ::core::option::Option<Returning>,
+    /// Absent: the key is derived from the root key.
+    #[prost(message, optional, tag = "460")]
+    pub backup_key: ::core::option::Option<BackupKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupKey {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
 }
 /// The volumes that a restored cluster still has to fetch from a backup set.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5439,6 +5496,16 @@ pub struct Blob {
     pub holders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub leased_until_ms: u64,
+    /// Schema 3.
+    #[prost(string, tag = "470")]
+    pub saved_in: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SavedBlobs {
+    #[prost(string, tag = "1")]
+    pub folder: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobCopy {
@@ -5646,6 +5713,8 @@ pub struct Operation {
     pub renewed_at_ms: u64,
     #[prost(uint64, tag = "10")]
     pub held_at_ms: u64,
+    #[prost(bool, tag = "490")]
+    pub bars_work: bool,
     #[prost(uint64, tag = "11")]
     pub max_stop_ns: u64,
     #[prost(string, tag = "12")]
@@ -5654,6 +5723,10 @@ pub struct Operation {
     pub is_tidy: bool,
     #[prost(bool, tag = "180")]
     pub is_copied: bool,
+    #[prost(uint64, optional, tag = "450")]
+    pub data_ms: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "451")]
+    pub kept_as: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationStep {
@@ -5687,7 +5760,10 @@ pub struct VolumeRequest {
         ::prost::alloc::string::String,
     >,
     /// The values are not stored, and a node refuses one that it does not know.
-    #[prost(oneof = "volume_request::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(
+        oneof = "volume_request::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 450, 451, 452, 453"
+    )]
     pub kind: ::core::option::Option<volume_request::Kind>,
 }
 /// Nested message and enum types in `VolumeRequest`.
@@ -5725,6 +5801,18 @@ pub mod volume_request {
         /// The manager sends a body. Once that is complete, the node passes it to a command.
         #[prost(message, tag = "10")]
         Load(super::VolumeProgram),
+        /// The manager sends a body, which the node keeps next to the staged data until the connection ends.
+        #[prost(message, tag = "450")]
+        Receive(super::VolumeNothing),
+        /// The node passes that body to a command.
+        #[prost(message, tag = "451")]
+        LoadReceived(super::VolumeProgram),
+        /// Makes the files that the loader has written the staged data.
+        #[prost(message, tag = "452")]
+        Collect(super::VolumeNothing),
+        /// Describes the container of the task with this identifier, as far as that is possible.
+        #[prost(string, tag = "453")]
+        Observe(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5735,11 +5823,14 @@ pub struct VolumePack {
     #[prost(bool, tag = "1")]
     pub stopped: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeTidy {
     /// Whether data that was replaced returns to its place.
     #[prost(bool, tag = "1")]
     pub undo: bool,
+    /// A new volume that gets the replaced data, unless there is none.
+    #[prost(string, optional, tag = "450")]
+    pub kept_as: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeProgram {
@@ -5748,6 +5839,9 @@ pub struct VolumeProgram {
     /// For `sh -c`.
     #[prost(string, tag = "2")]
     pub command: ::prost::alloc::string::String,
+    /// A dump that makes no progress for so long is ended. 0 means no limit.
+    #[prost(uint64, tag = "510")]
+    pub stall_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeReply {
@@ -5773,6 +5867,14 @@ pub struct VolumeReply {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// What the user should know about a dump or a load that has succeeded.
+    #[prost(string, repeated, tag = "510")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// After `observe`: where the container listens for TCP, and its last lines.
+    #[prost(enumeration = "VolumeListener", tag = "450")]
+    pub listener: i32,
+    #[prost(string, tag = "451")]
+    pub output: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5781,6 +5883,8 @@ pub enum OperationKind {
     Backup = 1,
     Restore = 2,
     Move = 3,
+    Load = 4,
+    Verify = 5,
 }
 impl OperationKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -5793,6 +5897,8 @@ impl OperationKind {
             Self::Backup => "OPERATION_KIND_BACKUP",
             Self::Restore => "OPERATION_KIND_RESTORE",
             Self::Move => "OPERATION_KIND_MOVE",
+            Self::Load => "OPERATION_KIND_LOAD",
+            Self::Verify => "OPERATION_KIND_VERIFY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -5802,6 +5908,8 @@ impl OperationKind {
             "OPERATION_KIND_BACKUP" => Some(Self::Backup),
             "OPERATION_KIND_RESTORE" => Some(Self::Restore),
             "OPERATION_KIND_MOVE" => Some(Self::Move),
+            "OPERATION_KIND_LOAD" => Some(Self::Load),
+            "OPERATION_KIND_VERIFY" => Some(Self::Verify),
             _ => None,
         }
     }
@@ -5852,6 +5960,7 @@ impl OperationPhase {
 pub enum OperationAction {
     Unspecified = 0,
     Renew = 1,
+    BarWork = 490,
     Hold = 2,
     Confirm = 3,
     Install = 4,
@@ -5870,6 +5979,7 @@ impl OperationAction {
         match self {
             Self::Unspecified => "OPERATION_ACTION_UNSPECIFIED",
             Self::Renew => "OPERATION_ACTION_RENEW",
+            Self::BarWork => "OPERATION_ACTION_BAR_WORK",
             Self::Hold => "OPERATION_ACTION_HOLD",
             Self::Confirm => "OPERATION_ACTION_CONFIRM",
             Self::Install => "OPERATION_ACTION_INSTALL",
@@ -5885,6 +5995,7 @@ impl OperationAction {
         match value {
             "OPERATION_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
             "OPERATION_ACTION_RENEW" => Some(Self::Renew),
+            "OPERATION_ACTION_BAR_WORK" => Some(Self::BarWork),
             "OPERATION_ACTION_HOLD" => Some(Self::Hold),
             "OPERATION_ACTION_CONFIRM" => Some(Self::Confirm),
             "OPERATION_ACTION_INSTALL" => Some(Self::Install),
@@ -5893,6 +6004,39 @@ impl OperationAction {
             "OPERATION_ACTION_ABANDON" => Some(Self::Abandon),
             "OPERATION_ACTION_TIDY" => Some(Self::Tidy),
             "OPERATION_ACTION_FORGET" => Some(Self::Forget),
+            _ => None,
+        }
+    }
+}
+/// Backups store these numbers. A greater one is further from a server's start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum VolumeListener {
+    Unspecified = 0,
+    None = 1,
+    Loopback = 2,
+    Open = 3,
+}
+impl VolumeListener {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "VOLUME_LISTENER_UNSPECIFIED",
+            Self::None => "VOLUME_LISTENER_NONE",
+            Self::Loopback => "VOLUME_LISTENER_LOOPBACK",
+            Self::Open => "VOLUME_LISTENER_OPEN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VOLUME_LISTENER_UNSPECIFIED" => Some(Self::Unspecified),
+            "VOLUME_LISTENER_NONE" => Some(Self::None),
+            "VOLUME_LISTENER_LOOPBACK" => Some(Self::Loopback),
+            "VOLUME_LISTENER_OPEN" => Some(Self::Open),
             _ => None,
         }
     }
@@ -7312,6 +7456,18 @@ pub struct ReportedVolume {
     pub driver: u64,
     #[prost(bool, tag = "4")]
     pub is_shared: bool,
+    #[prost(message, optional, tag = "490")]
+    pub stamp: ::core::option::Option<VolumeStamp>,
+}
+/// Also the content of the file next to a volume's directory.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeStamp {
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    #[prost(string, tag = "2")]
+    pub identity: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub hostname: ::prost::alloc::string::String,
 }
 /// What the state contains about the volumes of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7340,11 +7496,13 @@ pub struct VolumeRemoval {
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
 }
-/// The volumes that a node is to remove. Each list replaces the one before.
+/// The volumes that a node is to remove or to stamp. Each list replaces the one before.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeRemovals {
     #[prost(message, repeated, tag = "1")]
     pub removals: ::prost::alloc::vec::Vec<VolumeRemoval>,
+    #[prost(message, repeated, tag = "490")]
+    pub stamps: ::prost::alloc::vec::Vec<ReportedVolume>,
 }
 /// The changes of a node's volumes, in the log.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10154,6 +10312,15 @@ pub struct Notifier {
     pub error: ::prost::alloc::string::String,
     #[prost(uint32, tag = "9")]
     pub lost: u32,
+    #[prost(message, optional, tag = "480")]
+    pub ping: ::core::option::Option<NotifierPing>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotifierPing {
+    #[prost(message, optional, tag = "1")]
+    pub url: ::core::option::Option<FileContent>,
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incident {
@@ -10173,6 +10340,72 @@ pub struct Incident {
     pub attempts: u32,
     #[prost(uint64, tag = "8")]
     pub due_at_ms: u64,
+    #[prost(uint64, optional, tag = "480")]
+    pub end_due_at_ms: ::core::option::Option<u64>,
+    #[prost(uint32, tag = "481")]
+    pub recoveries: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFindingsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+}
+/// `core::findings` describes the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Finding {
+    #[prost(enumeration = "FindingLevel", tag = "1")]
+    pub level: i32,
+    #[prost(string, tag = "2")]
+    pub check: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub remedy: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "5")]
+    pub node: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "6")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub occurrence: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "9")]
+    pub posted_from_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FindingLevel {
+    Unspecified = 0,
+    Ok = 1,
+    Unclear = 2,
+    Warning = 3,
+    Problem = 4,
+}
+impl FindingLevel {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FINDING_LEVEL_UNSPECIFIED",
+            Self::Ok => "FINDING_LEVEL_OK",
+            Self::Unclear => "FINDING_LEVEL_UNCLEAR",
+            Self::Warning => "FINDING_LEVEL_WARNING",
+            Self::Problem => "FINDING_LEVEL_PROBLEM",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FINDING_LEVEL_UNSPECIFIED" => Some(Self::Unspecified),
+            "FINDING_LEVEL_OK" => Some(Self::Ok),
+            "FINDING_LEVEL_UNCLEAR" => Some(Self::Unclear),
+            "FINDING_LEVEL_WARNING" => Some(Self::Warning),
+            "FINDING_LEVEL_PROBLEM" => Some(Self::Problem),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod notifications_client {
@@ -10332,6 +10565,53 @@ pub mod notifications_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Notifications", "InspectNotifier"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tries the URL and sets it, or turns pings off. The call can be repeated.
+        pub async fn set_ping_url(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetNotifyUrlRequest>,
+        ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notifications/SetPingUrl",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Notifications", "SetPingUrl"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What is wrong with the cluster, whether notifications are on or not.
+        pub async fn list_findings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListFindingsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Notifications/ListFindings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Notifications", "ListFindings"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -10361,6 +10641,19 @@ pub mod notifications_server {
             &self,
             request: tonic::Request<super::NotifierRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status>;
+        /// Tries the URL and sets it, or turns pings off. The call can be repeated.
+        async fn set_ping_url(
+            &self,
+            request: tonic::Request<super::SetNotifyUrlRequest>,
+        ) -> std::result::Result<tonic::Response<super::NotifierStatus>, tonic::Status>;
+        /// What is wrong with the cluster, whether notifications are on or not.
+        async fn list_findings(
+            &self,
+            request: tonic::Request<super::NotifierRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListFindingsResponse>,
+            tonic::Status,
+        >;
     }
     /// Messages about failures, which the leader posts to a URL. Followers forward calls to the leader. Callers: managers.
     /// No answer contains the URL.
@@ -10576,6 +10869,96 @@ pub mod notifications_server {
                     };
                     Box::pin(fut)
                 }
+                "/swarmlet.v1.Notifications/SetPingUrl" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetPingUrlSvc<T: Notifications>(pub Arc<T>);
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::SetNotifyUrlRequest>
+                    for SetPingUrlSvc<T> {
+                        type Response = super::NotifierStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetNotifyUrlRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notifications>::set_ping_url(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetPingUrlSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Notifications/ListFindings" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListFindingsSvc<T: Notifications>(pub Arc<T>);
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::NotifierRequest>
+                    for ListFindingsSvc<T> {
+                        type Response = super::ListFindingsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::NotifierRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notifications>::list_findings(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListFindingsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -10639,7 +11022,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 151, 152, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 440, 441, 340, 380, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 440, 441, 340, 380, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -10665,11 +11048,15 @@ pub mod command {
         ChangeImages(super::ImageChange),
         #[prost(message, tag = "150")]
         ShowBackupKey(super::ShowBackupKey),
+        #[prost(message, tag = "460")]
+        ReplaceBackupKey(super::BackupKey),
         #[prost(message, tag = "151")]
         Restore(super::Restoration),
         /// The name of a volume.
         #[prost(string, tag = "152")]
         EndReturn(::prost::alloc::string::String),
+        #[prost(message, tag = "459")]
+        NoteBackup(super::BackupNote),
         #[prost(message, tag = "10")]
         AddNode(super::AddNode),
         #[prost(message, tag = "11")]
@@ -10816,6 +11203,9 @@ pub struct Restoration {
     pub account: ::core::option::Option<AcmeAccount>,
     #[prost(message, repeated, tag = "5")]
     pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+    /// Schema 3.
+    #[prost(message, repeated, tag = "470")]
+    pub blobs: ::prost::alloc::vec::Vec<SavedBlobs>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseSchema {
@@ -11212,6 +11602,10 @@ pub struct ShowBackupKeyResponse {
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrawBackupKeyRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UseBackupKeyResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SaveClusterRequest {
     /// s3://BUCKET/PREFIX; empty if the answer is to contain the backup.
@@ -11231,6 +11625,12 @@ pub struct SaveClusterResponse {
     /// The manager could not reach a leader, so its state may be outdated.
     #[prost(bool, tag = "4")]
     pub is_stale: bool,
+    /// The manager stores images in buckets. An older one does not.
+    #[prost(bool, tag = "470")]
+    pub has_images: bool,
+    /// One sentence for each image that the bucket lacks.
+    #[prost(string, repeated, tag = "471")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -11261,6 +11661,9 @@ pub struct RestoreClusterRequest {
     pub instance: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "9")]
     pub zone: ::prost::alloc::string::String,
+    /// The digests of the blobs that the client has, and sends if the cluster lacks them.
+    #[prost(string, repeated, tag = "470")]
+    pub sent_blobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreClusterResponse {
@@ -11426,6 +11829,53 @@ pub mod local_backups_client {
                 .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "ShowBackupKey"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a successor of the backup key, without any effect.
+        pub async fn draw_backup_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrawBackupKeyRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupKey>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBackups/DrawBackupKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "DrawBackupKey"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Puts such a successor to use. The call may be repeated.
+        pub async fn use_backup_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupKey>,
+        ) -> std::result::Result<
+            tonic::Response<super::UseBackupKeyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.LocalBackups/UseBackupKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.LocalBackups", "UseBackupKey"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn save_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::SaveClusterRequest>,
@@ -11518,6 +11968,19 @@ pub mod local_backups_server {
             request: tonic::Request<super::ShowBackupKeyRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ShowBackupKeyResponse>,
+            tonic::Status,
+        >;
+        /// Returns a successor of the backup key, without any effect.
+        async fn draw_backup_key(
+            &self,
+            request: tonic::Request<super::DrawBackupKeyRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupKey>, tonic::Status>;
+        /// Puts such a successor to use. The call may be repeated.
+        async fn use_backup_key(
+            &self,
+            request: tonic::Request<super::BackupKey>,
+        ) -> std::result::Result<
+            tonic::Response<super::UseBackupKeyResponse>,
             tonic::Status,
         >;
         async fn save_cluster(
@@ -11650,6 +12113,94 @@ pub mod local_backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ShowBackupKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.LocalBackups/DrawBackupKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrawBackupKeySvc<T: LocalBackups>(pub Arc<T>);
+                    impl<
+                        T: LocalBackups,
+                    > tonic::server::UnaryService<super::DrawBackupKeyRequest>
+                    for DrawBackupKeySvc<T> {
+                        type Response = super::BackupKey;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrawBackupKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LocalBackups>::draw_backup_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrawBackupKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.LocalBackups/UseBackupKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct UseBackupKeySvc<T: LocalBackups>(pub Arc<T>);
+                    impl<T: LocalBackups> tonic::server::UnaryService<super::BackupKey>
+                    for UseBackupKeySvc<T> {
+                        type Response = super::UseBackupKeyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupKey>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LocalBackups>::use_backup_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UseBackupKeySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -12696,6 +13247,12 @@ pub struct ListVolumesResponse {
     /// The backups, restores and moves that have not ended.
     #[prost(message, repeated, tag = "180")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
+    /// Loads and verifications, whose kinds a client of version 0.2 cannot read.
+    #[prost(message, repeated, tag = "450")]
+    pub loads: ::prost::alloc::vec::Vec<Operation>,
+    /// How to restore the volume, if one was named and has a backup.
+    #[prost(string, optional, tag = "490")]
+    pub backup_advice: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeRequest {
@@ -16307,6 +16864,15 @@ pub struct ImageList {
     /// The blobs that services need besides those of their images: directories.
     #[prost(string, repeated, tag = "3")]
     pub other_blobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The images and directories in use that still return from a backup, each with the reason if that fails.
+    #[prost(btree_map = "string, string", tag = "470")]
+    pub returning: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The blobs that no running node has, and that no service runs. A backup does without them.
+    #[prost(string, repeated, tag = "471")]
+    pub dispensable_blobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedImage {
@@ -19123,18 +19689,23 @@ pub struct BackUpVolumeRequest {
     pub dump: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub max_stop_ms: u64,
+    #[prost(uint64, optional, tag = "490")]
+    pub max_wait_ms: ::core::option::Option<u64>,
+    /// The command that reads the dump. The backup carries it.
+    #[prost(string, optional, tag = "450")]
+    pub load: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct RestoreVolumeRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// s3://BUCKET/PREFIX.
+    /// s3://BUCKET/PREFIX; empty for the place where the cluster has its backups.
     #[prost(string, optional, tag = "2")]
     pub location: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
     pub node: ::core::option::Option<::prost::alloc::string::String>,
-    /// The command that reads a dump.
+    /// The command that reads a dump in the running task.
     #[prost(string, optional, tag = "4")]
     pub load: ::core::option::Option<::prost::alloc::string::String>,
     /// Absent: the key of this cluster.
@@ -19145,6 +19716,20 @@ pub struct RestoreVolumeRequest {
     pub replace: bool,
     #[prost(uint64, tag = "7")]
     pub max_stop_ms: u64,
+    #[prost(uint64, optional, tag = "490")]
+    pub max_wait_ms: ::core::option::Option<u64>,
+    /// The name of a set below the location.
+    #[prost(string, optional, tag = "450")]
+    pub set: ::core::option::Option<::prost::alloc::string::String>,
+    /// Replaces the load command that the backup carries.
+    #[prost(string, optional, tag = "451")]
+    pub load_with: ::core::option::Option<::prost::alloc::string::String>,
+    /// Restores into a scratch volume, and removes that.
+    #[prost(bool, tag = "452")]
+    pub is_rehearsal: bool,
+    /// Whether the client can answer `choices`.
+    #[prost(bool, tag = "453")]
+    pub can_choose: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeRequest {
@@ -19157,15 +19742,17 @@ pub struct MoveVolumeRequest {
     pub replace: bool,
     #[prost(uint64, tag = "4")]
     pub max_stop_ms: u64,
+    #[prost(uint64, optional, tag = "490")]
+    pub max_wait_ms: ::core::option::Option<u64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeProgress {
-    #[prost(oneof = "volume_progress::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "volume_progress::Kind", tags = "1, 2, 3, 450, 451")]
     pub kind: ::core::option::Option<volume_progress::Kind>,
 }
 /// Nested message and enum types in `VolumeProgress`.
 pub mod volume_progress {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         /// What happens now.
         #[prost(string, tag = "1")]
@@ -19175,7 +19762,22 @@ pub mod volume_progress {
         Question(::prost::alloc::string::String),
         #[prost(message, tag = "3")]
         Done(super::VolumeDone),
+        /// The set that is read. A repeated request names it, so that the answer to a question holds for the same backup.
+        #[prost(string, tag = "450")]
+        Set(::prost::alloc::string::String),
+        /// Nothing has changed, because several backups could be meant. The client may repeat the request with `set`.
+        #[prost(message, tag = "451")]
+        Choices(super::VolumeChoices),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeChoices {
+    /// The description of each backup, by the name of its set.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub sets: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeDone {
@@ -19188,6 +19790,8 @@ pub struct VolumeDone {
     /// The services whose tasks were stopped.
     #[prost(string, repeated, tag = "3")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "450")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationProposed {
@@ -19337,6 +19941,31 @@ pub mod volume_data_client {
                 .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Restore"));
             self.inner.streaming(req, path, codec).await
         }
+        /// The same, for a request that version 0.2 would misread: one with `set`, `load_with`, `is_rehearsal` or an empty location.
+        pub async fn recover(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BulkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BulkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.VolumeData/Recover",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.VolumeData", "Recover"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Takes a `MoveVolumeRequest`. The move continues if the client disconnects.
         pub async fn relocate(
             &mut self,
@@ -19424,6 +20053,17 @@ pub mod volume_data_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
         ) -> std::result::Result<tonic::Response<Self::RestoreStream>, tonic::Status>;
+        /// Server streaming response type for the Recover method.
+        type RecoverStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BulkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The same, for a request that version 0.2 would misread: one with `set`, `load_with`, `is_rehearsal` or an empty location.
+        async fn recover(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::RecoverStream>, tonic::Status>;
         /// Server streaming response type for the Relocate method.
         type RelocateStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BulkFrame, tonic::Status>,
@@ -19595,6 +20235,50 @@ pub mod volume_data_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.VolumeData/Recover" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecoverSvc<T: VolumeData>(pub Arc<T>);
+                    impl<T: VolumeData> tonic::server::StreamingService<super::BulkFrame>
+                    for RecoverSvc<T> {
+                        type Response = super::BulkFrame;
+                        type ResponseStream = T::RecoverStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BulkFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as VolumeData>::recover(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecoverSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -26,8 +26,10 @@ const fn variants() -> usize {
             | Command::RotateJoinSecret { .. }
             | Command::Lead(_)
             | Command::ShowBackupKey
+            | Command::ReplaceBackupKey(_)
             | Command::Restore(_)
             | Command::EndReturn { .. }
+            | Command::NoteBackup(_)
             | Command::RaiseSchema { .. }
             | Command::AddNode { .. }
             | Command::UpdateNode { .. }
@@ -87,7 +89,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    64
+    66
 }
 
 #[test]

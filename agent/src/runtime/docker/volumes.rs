@@ -26,7 +26,7 @@ use swarmlet_core::model::{MountKind, ReportedVolume, Task, VolumeDriver};
 
 use super::{Answer, CALL_DEADLINE, DockerRuntime, label};
 use crate::runtime::placeholder::expand_mount;
-use crate::runtime::volume::{HostVolume, HostVolumes};
+use crate::runtime::volume::{HostVolume, HostVolumes, read_stamp};
 use crate::runtime::{RuntimeError, Scope};
 
 /// The label with the identity.
@@ -266,6 +266,7 @@ fn describe(volume: Volume) -> HostVolume {
             identity: identity.unwrap_or_default(),
             driver: driver.fingerprint(),
             is_shared: driver.is_shared(),
+            stamp: data.as_deref().and_then(read_stamp),
         },
         // `_data` itself is missing for a moment while a restore replaces it.
         directory: data.filter(|data| data.parent().is_some_and(Path::is_dir)),
@@ -317,6 +318,27 @@ mod tests {
         fs::remove_dir_all(&volume).unwrap();
         fs::create_dir_all(&data).unwrap();
         assert_ne!(identity(), first);
+    }
+
+    #[test]
+    fn a_stamp_is_reported_and_is_not_among_the_data() {
+        use swarmlet_core::model::{Timestamp, VolumeStamp};
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("_data");
+        fs::create_dir(&data).unwrap();
+        let reported =
+            || describe(serde_json::from_value(answer(&data, &json!(null))).unwrap()).reported;
+        let before = reported();
+        let stamp = VolumeStamp {
+            since: Timestamp(7),
+            identity: "other".to_owned(),
+            hostname: "host2".to_owned(),
+        };
+        crate::runtime::volume::write_stamp(&data, &stamp).unwrap();
+        assert_eq!(reported().stamp, Some(stamp));
+        assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
+        fs::write(root.path().join("swarmlet-stamp"), "").unwrap();
+        assert_eq!(reported(), before);
     }
 
     #[tokio::test]

@@ -173,7 +173,7 @@ impl Joiner<'_> {
         }
         if let Some(from) = &self.args.restore_from
             // If EC2 does not answer, the managers may.
-            && self.aws.has_lost_all(&record).await.is_ok_and(|has| has)
+            && self.aws.has_lost_all(self.name, &record).await.is_ok_and(|has| has)
         {
             let recovery = Recovery {
                 name: self.name,

@@ -12,8 +12,9 @@
 //!
 //! # Invariants
 //!
-//! - At most one running host holds a claim for an incarnation. No clock decides this, and no claim is ever changed.
+//! - At most one running host holds a claim for an incarnation. No claim is ever changed, and none expires.
 //! - Silence is never taken for a loss: a manager that is stopped, cut off or shutting down prevents the restore.
+//! - EC2 may not know a new instance yet. An unknown one counts as terminated only if a parameter has named it for minutes.
 //! - The backup must have the root in the cluster's parameter.
 //!
 //! # Failures

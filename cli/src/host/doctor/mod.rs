@@ -6,17 +6,12 @@
 //! the connection to a cluster that the host is about to join.
 
 mod aws;
-mod backups;
+mod cluster;
 mod engine;
 mod host;
-mod images;
 mod joining;
 mod kernel_path;
 mod node;
-mod notifications;
-mod ports;
-mod private;
-mod services;
 
 use std::net::SocketAddr;
 use std::path::Path;

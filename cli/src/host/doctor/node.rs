@@ -3,15 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use swarmlet_agent::Duty;
-use swarmlet_core::diagnosis;
-use swarmlet_core::model::{
-    Impairment, Node, NodeId, NodeProblem, NodeState, ProblemKind, RuntimeKind,
-};
-use swarmlet_proto::{clock, v1};
+use swarmlet_core::model::{Impairment, Node, NodeId, NodeProblem, ProblemKind};
+use swarmlet_core::{diagnosis, findings};
+use swarmlet_proto::v1;
 use tokio::time::{sleep, timeout};
 
-use super::{Case, Finding, kernel_path, ports, services};
+use super::{Case, Finding, Level, cluster, kernel_path};
 use crate::client::{Client, ClientError, call_within, has_seen_stale, read};
 
 const DAEMON: &str = "daemon";
@@ -169,51 +166,63 @@ async fn active(client: &Client, info: &v1::InfoResponse) -> Vec<Finding> {
             Err(error) => findings.push(Finding::problem("cluster", error.to_string(), "")),
         }
     }
-    let mut of_services = Vec::new();
+    // Its remedy is to run this command here.
+    let is_redundant = |it: &&NodeProblem| {
+        let kind = &it.problem.kind;
+        has_kernel_remedy
+            && is_here(it)
+            && matches!(kind, ProblemKind::Impaired(it) if it.duty == Impairment::KERNEL_PATH)
+    };
+    let redundant = known.iter().find(is_redundant);
+    let redundant = redundant.map(|it| it.problem.kind.what(&it.at));
+    findings.extend(of_cluster(client, nodes, known, own.as_ref()).await);
+    findings.retain(|it| Some(&it.found) != redundant.as_ref());
+    findings
+}
+
+/// The findings of the cluster. Only a manager has `nodes`; `known` are the problems that the node itself knows.
+async fn of_cluster(
+    client: &Client,
+    nodes: Option<Result<Vec<(Node, String)>, String>>,
+    mut known: Vec<NodeProblem>,
+    own: Option<&NodeId>,
+) -> Vec<Finding> {
+    let (mut shown, mut listed) = (Vec::new(), Vec::new());
     match nodes {
-        // Each further read could wait for the leader again, and would give an outdated answer.
-        Some(Ok(nodes)) if has_seen_stale() => {
-            let found = cluster(&nodes, false, &mut known);
-            findings.extend(found.into_iter().map(Finding::elsewhere));
-        }
         Some(Ok(nodes)) => {
-            let mut found = cluster(&nodes, true, &mut known);
-            found.extend(super::backups::look(client).await);
-            findings.extend(found.into_iter().map(Finding::elsewhere));
-            of_services = check_services(client, &nodes).await;
-            of_services.extend(super::private::look(client, &nodes).await);
-            of_services.extend(super::images::look(client).await);
-            findings.extend(super::notifications::look(client).await);
+            known.retain(|it| !is_recorded(&nodes, it));
+            let warning;
+            // Each further read could wait for the leader again, and would give an outdated answer.
+            if has_seen_stale() {
+                (listed, warning) = (cluster::of_nodes(&nodes), Some(no_leader()));
+            } else {
+                shown.extend(reached(&nodes).into_iter().map(Finding::elsewhere));
+                (listed, warning) = cluster::ask(client, &nodes).await;
+            }
+            shown.extend(warning.map(Finding::elsewhere));
         }
-        Some(Err(reason)) => findings.push(no_managers(&reason)),
+        Some(Err(reason)) => shown.push(no_managers(&reason)),
         None => {}
     }
-    let (here, elsewhere): (Vec<_>, Vec<_>) = known.into_iter().partition(is_here);
-    if here.is_empty() && elsewhere.is_empty() && of_services.is_empty() && !has_seen_stale() {
-        findings.push(Finding::ok("cluster", "no known problems"));
+    for it in known {
+        let found = findings::of_problem(&it.at, &it.problem);
+        if listed.iter().all(|other| other.text != found.text) {
+            listed.push(found);
+        }
     }
-    for found in here.iter().chain(&elsewhere) {
-        let kind = &found.problem.kind;
-        let (what, remedy) = (kind.what(&found.at), kind.remedy(&found.at));
-        let elsewhere = own.as_ref() != Some(&found.at.node);
-        let finding = match kind {
-            ProblemKind::Impaired(it) if it.duty == Duty::KERNEL_PATH => {
-                // Its remedy is to run this command here.
-                if has_kernel_remedy && !elsewhere {
-                    continue;
-                }
-                // The proxy and the relay forward these connections.
-                Finding::warning
-            }
-            _ => Finding::problem,
-        };
-        findings.push(Finding {
-            elsewhere,
-            ..finding(kind.name(), what, remedy)
-        });
+    shown.extend(listed.into_iter().filter_map(|it| cluster::shown(it, own)));
+    if shown.iter().all(|it| it.level == Level::Ok) {
+        shown.push(Finding::ok("cluster", "no known problems"));
+    } else {
+        shown.sort_by_key(|it| (it.level != Level::Ok, it.elsewhere));
     }
-    findings.extend(of_services.into_iter().map(Finding::elsewhere));
-    findings
+    shown
+}
+
+fn is_recorded(nodes: &[(Node, String)], found: &NodeProblem) -> bool {
+    let node = nodes.iter().filter(|(node, _)| node.id == found.at.node);
+    let mut problems = node.flat_map(|(node, _)| &node.problems);
+    problems.any(|it| it.kind.is_same(&found.problem.kind))
 }
 
 async fn diagnose(client: &Client) -> Result<v1::DiagnoseResponse, ClientError> {
@@ -246,22 +255,6 @@ async fn list_nodes(
         let _ = diagnosed.await;
     }
     nodes.map_err(|error| error.to_string())
-}
-
-async fn check_services(client: &Client, nodes: &[(Node, String)]) -> Vec<Finding> {
-    let lists =
-        async { Ok::<_, ClientError>((client.services().await?, client.tasks("", "").await?)) };
-    let reason = match timeout(NODES_DEADLINE, lists).await {
-        Ok(Ok((all, tasks))) => {
-            let mut findings = ports::closed(&tasks, nodes, clock::now());
-            findings.extend(services::troubled(&all, &tasks, nodes, clock::now()));
-            return findings;
-        }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the managers do not respond".to_owned(),
-    };
-    let found = format!("cannot list the tasks: {reason}");
-    vec![Finding::warning("services", found, "try again in a moment")]
 }
 
 /// The finding for a node that its swarm has removed. Its knowledge of the other nodes is
@@ -331,48 +324,12 @@ fn balancer(diagnosis: &v1::DiagnoseResponse) -> Vec<Finding> {
     diagnosis.port_errors.iter().map(taken).collect()
 }
 
-/// Findings that only managers have: unreachable nodes, and the problems of all nodes.
-fn cluster(
-    nodes: &[(Node, String)],
-    has_leader: bool,
-    known: &mut Vec<NodeProblem>,
-) -> Vec<Finding> {
-    let mut findings = Vec::from_iter((!has_leader).then(no_leader));
+/// Whether the leader reaches the other managers, which is not in the state.
+fn reached(nodes: &[(Node, String)]) -> Vec<Finding> {
+    let mut findings = Vec::new();
     for (node, manager_status) in nodes {
-        let at = diagnosis::place(node);
-        for problem in &node.problems {
-            let found = NodeProblem {
-                at: at.clone(),
-                problem: problem.clone(),
-            };
-            if !known
-                .iter()
-                .any(|one| one.at == found.at && one.problem.kind.is_same(&problem.kind))
-            {
-                known.push(found);
-            }
-        }
-        // Nodes of version 0.1 report no impairments, and a node with a loopback address is not meant to have a network.
-        let is_known = known.iter().any(|one| {
-            let kind = &one.problem.kind;
-            one.at == at
-                && matches!(kind, ProblemKind::Impaired(it) if it.duty == Impairment::NETWORK)
-        });
-        let problem = &node.description.network_problem;
-        if !is_known && !problem.is_empty() && node.description.runtime == RuntimeKind::Docker {
-            findings.push(Finding::warning(
-                "network",
-                format!("the containers on {at} do not reach all others by name: {problem}"),
-                "solve the problem, then restart the daemon (systemctl restart swarmlet)",
-            ));
-        }
-        if node.status.state != NodeState::Ready {
-            findings.push(Finding::problem(
-                "nodes",
-                format!("{at} is {}: {}", node.status.state, node.status.message),
-                "start the host and its daemon, or remove the node (swarmlet node rm)",
-            ));
-        } else if has_leader && manager_status == "unreachable" {
+        if node.is_ready() && manager_status == "unreachable" {
+            let at = diagnosis::place(node);
             findings.push(Finding::problem(
                 "nodes",
                 format!("the leader cannot reach the manager on {at}"),
@@ -380,7 +337,7 @@ fn cluster(
             ));
         }
     }
-    if findings.is_empty() {
+    if findings.is_empty() && nodes.iter().all(|(node, _)| node.is_ready()) {
         findings.push(Finding::ok(
             "nodes",
             format!("all {} are ready", nodes.len()),
@@ -391,10 +348,9 @@ fn cluster(
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level;
     use super::*;
     use crate::output::samples;
-    use swarmlet_core::model::{Problem, Role};
+    use swarmlet_core::model::{NodeState, Problem, Role};
 
     #[test]
     fn nodes_that_are_away_and_problems_of_all_are_told_once() {
@@ -412,21 +368,21 @@ mod tests {
             (two, String::new()),
             (three, "unreachable".to_owned()),
         ];
-        let mut known = Vec::new();
-        for _ in 0..2 {
-            let findings = cluster(&nodes, true, &mut known);
-            let found: Vec<&str> = findings.iter().map(|f| f.found.as_str()).collect();
-            assert_eq!(
-                found,
-                [
-                    "host2 (10.99.0.2) is unknown: no heartbeat for 4 s",
-                    "the leader cannot reach the manager on host3 (10.99.0.3)"
-                ]
-            );
-            assert_eq!(known.len(), 1);
-        }
-        let findings = cluster(&nodes[..1], true, &mut known);
-        assert_eq!(findings[0].level, Level::Ok);
-        assert_eq!(cluster(&nodes[2..], false, &mut known), [no_leader()]);
+        let listed = cluster::of_nodes(&nodes).into_iter();
+        let shown = listed.filter_map(|it| cluster::shown(it, Some(&nodes[0].0.id)));
+        let lines = shown.chain(reached(&nodes)).map(|it| it.found);
+        let expected = [
+            "the clock of host1 (10.99.0.1) is about 5 s ahead of the other nodes'",
+            "host2 (10.99.0.2) is unknown: no heartbeat for 4 s",
+            "the leader cannot reach the manager on host3 (10.99.0.3)",
+        ];
+        assert_eq!(Vec::from_iter(lines), expected);
+        let known = NodeProblem {
+            at: diagnosis::place(&nodes[0].0),
+            problem: nodes[0].0.problems[0].clone(),
+        };
+        assert!(is_recorded(&nodes, &known) && !is_recorded(&nodes[1..], &known));
+        assert_eq!(reached(&nodes[..1])[0].level, Level::Ok);
+        assert_eq!(reached(&nodes[..2]), []);
     }
 }

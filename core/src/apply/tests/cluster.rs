@@ -218,3 +218,19 @@ fn the_last_manager_stays_one() {
     world.ok(role(&world, 2, Role::Manager));
     world.ok(role(&world, 1, Role::Worker));
 }
+
+#[test]
+fn a_backup_key_is_replaced_only_by_one_that_contains_it() {
+    let mut world = World::new(1);
+    let replace = |text: &str| {
+        let text = text.to_owned();
+        Command::ReplaceBackupKey(crate::model::BackupKey { text })
+    };
+    for text in ["KEY-B,KEY-A", "KEY-B,KEY-A", "KEY-C,KEY-B,KEY-A"] {
+        world.ok(replace(text));
+    }
+    for stale in ["KEY-B,KEY-A", "KEY-D,KEY-B,KEY-A"] {
+        assert_eq!(world.refusal(replace(stale)), "update out of sequence");
+    }
+    assert!(!format!("{:?}", world.state.cluster()).contains("KEY-"));
+}

@@ -23,13 +23,14 @@
 //! | the destination fails, or a permission is missing | the attempt fails before a task stops |
 //! | a volume's node is down, or its dump fails | the other volumes and the cluster are stored; the set stays incomplete |
 //! | attempts keep failing | pauses double up to the interval; no set is removed; `doctor` and a notification say so |
-//! | a set takes longer than the interval | the next one waits for half an interval, so that tasks run in between |
+//! | a set takes longer than the interval | the next one waits for half an interval, or for its time of day, so that tasks run in between |
 //! | all managers were off for several intervals | one set is made |
 //! | the destination is changed or removed | the attempt ends; the old destination is not touched again |
-//! | the cluster is restored on a new host | nothing is due until its volumes have returned |
+//! | the cluster is restored on a new host | nothing is due until its volumes have returned, for at most an hour |
 
 #[cfg(test)]
 mod tests;
+mod time_of_day;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,6 +58,9 @@ const MAX_KEEP: u32 = 1000;
 /// The pause after the first failure. A host reboots in less time.
 const FIRST_PAUSE: Duration = Duration::from_secs(300);
 
+/// How long sets wait for the volumes of a restored cluster. One that cannot return must not end all backups.
+const RETURN_WITHIN: Duration = Duration::from_secs(3600);
+
 /// Every manager stores the reason. It has room for the errors of a few volumes.
 const MAX_REASON_BYTES: usize = 2000;
 
@@ -78,13 +82,19 @@ pub struct Settings {
     pub interval: Option<Duration>,
     /// See [`BackupSchedule::keep`].
     pub keep: Option<u32>,
+    /// The time of day as `HH:MM`, or `none`.
+    pub at: Option<String>,
+    /// The zone of that time.
+    pub timezone: Option<String>,
+    /// See [`BackupSchedule::verifies`].
+    pub verifies: Option<bool>,
 }
 
 /// What is due, for a leader that is not in the middle of an attempt.
 #[must_use]
 pub fn due(state: &State, now: Timestamp) -> Option<Due> {
     let schedule = state.backup_schedule()?;
-    if state.cluster()?.returning.is_some() {
+    if is_paused(state, now) {
         return None;
     }
     if schedule.requested.is_some() || now >= schedule.next_set() {
@@ -96,6 +106,13 @@ pub fn due(state: &State, now: Timestamp) -> Option<Due> {
     let pause = FIRST_PAUSE.saturating_mul(factor);
     let is_ready = failure.is_none_or(|failure| now >= failure.at.after(pause));
     is_ready.then_some(Due::Continue(open))
+}
+
+/// Whether a restored cluster still waits for its data. An incarnation is the time of its restore.
+#[must_use]
+pub fn is_paused(state: &State, now: Timestamp) -> bool {
+    let cluster = state.cluster().filter(|it| it.returning.is_some());
+    cluster.is_some_and(|it| now.since(Timestamp(it.incarnation)) < RETURN_WITHIN)
 }
 
 /// The volumes of the next set, by name. A volume without a record has no data yet. If services disagree, a dump wins,
@@ -124,6 +141,14 @@ pub fn marked(state: &State) -> BTreeMap<String, BackupMethod> {
         }
     }
     marked
+}
+
+/// Whether a service marks a volume, which need not have a record.
+pub(crate) fn is_marked(state: &State, name: &str) -> bool {
+    state.services().any(|service| {
+        let mut marks = service.spec.backup_marks();
+        marks.any(|(source, _)| is_named(service, source, name))
+    })
 }
 
 /// Whether a mount's source gives this name in some slot.
@@ -205,45 +230,53 @@ pub fn configured(
             "invalid number of backups to keep {keep}: expected 1 to {MAX_KEEP}"
         ));
     }
-    Ok(
-        match known.filter(|known| known.destination == *destination) {
-            Some(known) => BackupSchedule {
-                interval,
-                keep,
-                ..known.clone()
-            },
-            None => BackupSchedule {
-                version: Version(0),
-                destination: destination.clone(),
-                interval,
-                keep,
-                since: now,
-                requested: None,
-                open: None,
-                last_good: None,
-                last_failure: None,
-                failures: 0,
-            },
+    let verifies = given
+        .verifies
+        .unwrap_or(known.is_some_and(|it| it.verifies));
+    let mut schedule = match known.filter(|known| known.destination == *destination) {
+        Some(known) => BackupSchedule {
+            interval,
+            keep,
+            verifies,
+            ..known.clone()
         },
-    )
+        None => BackupSchedule {
+            version: Version(0),
+            destination: destination.clone(),
+            interval,
+            keep,
+            verifies,
+            at: None,
+            since: now,
+            requested: None,
+            open: None,
+            last_good: None,
+            last_failure: None,
+            failures: 0,
+        },
+    };
+    time_of_day::configure(&mut schedule, known, given, now)?;
+    Ok(schedule)
 }
 
 impl BackupSchedule {
     /// When the next set begins, unless a user asks for one earlier.
     #[must_use]
     pub fn next_set(&self) -> Timestamp {
+        let fixed = self.at.as_ref().map(|at| at.next);
         match (self.open, &self.last_good) {
             (Some(open), _) => {
                 let failure = self.last_failure.as_ref().filter(|it| it.set == open);
                 let ended = failure.map_or(open, |failure| failure.at);
                 // A late attempt of a set must not delay the next set by much.
-                open.after(self.interval)
+                fixed
+                    .unwrap_or(open.after(self.interval))
                     .max(ended.after(FIRST_PAUSE.min(self.interval / 2)))
             }
-            (None, Some(good)) => good
-                .set
-                .after(self.interval)
-                .max(good.at.after(self.interval / 2)),
+            (None, Some(good)) => {
+                let rested = good.at.after(self.interval / 2);
+                fixed.unwrap_or(good.set.after(self.interval).max(rested))
+            }
             (None, None) => self.since,
         }
     }
@@ -251,8 +284,13 @@ impl BackupSchedule {
     /// Whether a whole set is missing: the newest complete one is older than two intervals.
     #[must_use]
     pub fn is_overdue(&self, now: Timestamp) -> bool {
-        let newest = self.last_good.as_ref().map_or(self.since, |good| good.set);
-        now.since(newest) > self.interval.saturating_mul(2)
+        self.age(now) > self.interval.saturating_mul(2)
+    }
+
+    /// The age of the newest complete set or, without one, of the schedule.
+    #[must_use]
+    pub fn age(&self, now: Timestamp) -> Duration {
+        now.since(self.last_good.as_ref().map_or(self.since, |good| good.set))
     }
 
     /// Asks for a set now. The set that fulfils the request has the returned time, or a later one.
@@ -265,11 +303,14 @@ impl BackupSchedule {
     pub fn begin(&mut self, now: Timestamp) {
         let requested = self.requested.take().unwrap_or_default();
         self.open = Some(self.unused_time(now).max(requested));
+        time_of_day::plan(self, now);
     }
 
     /// Records that the open set is complete.
     pub fn succeed(&mut self, good: GoodBackup) {
+        let now = good.at;
         (self.open, self.last_good, self.failures) = (None, Some(good), 0);
+        time_of_day::plan(self, now);
     }
 
     /// Records a failed attempt.
@@ -282,10 +323,13 @@ impl BackupSchedule {
         });
     }
 
+    fn latest(&self) -> Option<Timestamp> {
+        self.open.or(self.last_good.as_ref().map(|good| good.set))
+    }
+
     /// The names of sets have whole seconds.
     fn unused_time(&self, now: Timestamp) -> Timestamp {
-        let latest = self.open.or(self.last_good.as_ref().map(|good| good.set));
-        let after_latest = latest.map(|latest| latest.after(Duration::from_secs(1)));
+        let after_latest = self.latest().map(|it| it.after(Duration::from_secs(1)));
         Timestamp(now.0 / 1000 * 1000).max(after_latest.unwrap_or_default())
     }
 }

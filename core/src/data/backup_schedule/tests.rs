@@ -8,7 +8,7 @@ fn settings(destination: &str) -> Settings {
     Settings {
         destination: destination.parse().ok(),
         interval: Some(MINUTE * 60),
-        keep: None,
+        ..Settings::default()
     }
 }
 
@@ -219,8 +219,14 @@ fn a_mark_without_effect_is_refused() {
         assert!(found.contains(expected), "{found}");
     };
     check("data", "files", |_| {}, "accepted");
-    check("data", "yes", |_| {}, "expected files or dump:COMMAND");
-    check("data", "dump: ", |_| {}, "expected files or dump:COMMAND");
+    check("data", "yes", |_| {}, "mariadb or dump:COMMAND");
+    check("data", "dump: ", |_| {}, "mariadb or dump:COMMAND");
+    let load: fn(&mut ServiceSpec) = |spec| {
+        let label = "swarmlet.backup-load.data".to_owned();
+        spec.labels.insert(label, "cat".to_owned());
+    };
+    check("data", "postgres", load, "accepted");
+    check("data", "files", load, "has no dump to load");
     check("date", "files", |_| {}, "does not mount");
     check(
         "a-{{.Node.Hostname}}",

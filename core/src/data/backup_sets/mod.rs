@@ -2,18 +2,30 @@
 //!
 //! ```text
 //! PREFIX/CLUSTER-ID/20261226T031500Z/scheduled              first; only in sets that the leader made
+//!                                    volumes/NAME.dump-of-N  or files-of-N; empty; N names the data
 //!                                    volumes/NAME.backup
 //!                                    incomplete             only while a marked volume is missing
+//!                                    images                 names its layers: see `images::backups`
 //!                                    cluster.backup         last; the set is complete with it, unless it is marked so
 //! ```
 //!
 //! An object appears only when all of it is stored. The names alone therefore say what can be restored, without the
-//! state of the cluster and without a key. A set that a command made has one object, and is never removed.
+//! state of the cluster and without a key. A set that a command made has one backup, and is never removed.
+
+mod choice;
+mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{ClusterId, Location, Timestamp};
 use crate::moment;
+
+pub use choice::{History, Saved, presumed_data, usual_place};
+pub use retention::{expired, is_being_read};
+
+/// The content of [`Item::Marker`].
+pub const MARKER: &[u8] =
+    b"The leader of a swarmlet cluster (0.3 or later) made this set, and removes it when it expires.\n";
 
 /// The end of the name of every backup in a set.
 const SUFFIX: &str = ".backup";
@@ -25,10 +37,23 @@ pub enum Item {
     Marker,
     /// Says that a volume is missing, although the set may have the backup of the cluster.
     Incomplete,
+    /// Says what the backup of the volume with this name has. It is stored before that backup; version 0.2 stored none.
+    Data(String, Content),
     /// The backup of the volume with this name.
     Volume(String),
+    /// Names the blobs that the cluster's state needs.
+    Images,
     /// The backup of the cluster's state.
     Cluster,
+}
+
+/// What the backup of a volume has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Content {
+    /// See [`Volume::data`](crate::model::Volume::data).
+    pub data: Timestamp,
+    /// Whether it is the output of a command.
+    pub is_dump: bool,
 }
 
 /// A file or an object below a location.
@@ -72,7 +97,7 @@ impl Item {
     pub fn volume(&self) -> Option<&str> {
         match self {
             Self::Volume(name) => Some(name),
-            Self::Marker | Self::Incomplete | Self::Cluster => None,
+            Self::Data(..) | Self::Marker | Self::Incomplete | Self::Images | Self::Cluster => None,
         }
     }
 
@@ -82,6 +107,11 @@ impl Item {
         match self {
             Self::Marker => "scheduled".to_owned(),
             Self::Incomplete => "incomplete".to_owned(),
+            Self::Images => "images".to_owned(),
+            Self::Data(name, Content { data, is_dump }) => {
+                let kind = if *is_dump { "dump" } else { "files" };
+                format!("volumes/{name}.{kind}-of-{}", data.0)
+            }
             Self::Volume(name) => format!("volumes/{name}{SUFFIX}"),
             Self::Cluster => format!("cluster{SUFFIX}"),
         }
@@ -99,6 +129,18 @@ impl BackupSet {
     #[must_use]
     pub fn has_cluster(&self) -> bool {
         self.items.contains_key(&Item::Cluster)
+    }
+
+    /// The name, the content and the size of each backup of a volume.
+    fn volumes(&self) -> impl Iterator<Item = (&str, Option<Content>, u64)> {
+        self.items.iter().filter_map(|(item, &bytes)| {
+            let name = item.volume()?;
+            let content = self.items.keys().find_map(|other| match other {
+                Item::Data(of, content) if of == name => Some(*content),
+                _ => None,
+            });
+            Some((name, content, bytes))
+        })
     }
 
     /// Whether the leader made it.
@@ -158,6 +200,8 @@ pub fn sets(listed: &Location, entries: &[Entry]) -> Vec<BackupSet> {
             });
         set.items.insert(item, entry.bytes);
     }
+    // An interrupted command, or a removal by version 0.2, leaves these objects behind.
+    sets.retain(|_, set| !set.items.keys().all(|it| matches!(it, Item::Data(..))));
     sets.into_values().collect()
 }
 
@@ -188,51 +232,17 @@ pub fn newest<'a>(
     having().next_back().ok_or_else(|| NotFound::Nothing {
         what: match item {
             Item::Volume(name) => format!("volume {name}"),
-            Item::Marker | Item::Incomplete | Item::Cluster => "a cluster".to_owned(),
+            Item::Data(..) | Item::Marker | Item::Incomplete | Item::Images | Item::Cluster => {
+                "a cluster".to_owned()
+            }
         },
         location: listed.to_string(),
     })
 }
 
-/// The sets to remove after the leader of `cluster` has completed the set of `good`: its earlier sets, except for the
-/// newest complete ones. `keep` counts the good one. Nothing is removed unless `sets` shows that one as complete.
-///
-/// The last backup of each volume stays, too. Otherwise a removed service would lose its backups after a few days.
-#[must_use]
-pub fn expired<'a>(
-    sets: &'a [BackupSet],
-    cluster: &ClusterId,
-    good: Timestamp,
-    keep: u32,
-) -> Vec<&'a BackupSet> {
-    let cluster = cluster.to_string();
-    let own = || {
-        sets.iter()
-            .filter(|set| set.cluster == cluster && set.is_scheduled())
-    };
-    if !own().any(|set| set.time == good && set.is_complete()) {
-        return Vec::new();
-    }
-    let (mut room, mut kept, mut expired) = (keep, BTreeSet::<&Item>::new(), Vec::new());
-    for set in own().rev().filter(|set| set.time <= good) {
-        if set.is_complete() && room > 0 {
-            room -= 1;
-        } else if set
-            .items
-            .keys()
-            .all(|item| *item == Item::Incomplete || kept.contains(&item))
-        {
-            expired.push(set);
-            continue;
-        }
-        kept.extend(set.items.keys());
-    }
-    expired.reverse();
-    expired
-}
-
 /// As in `20261226T031500Z`: it sorts by time, and every file system takes it.
-fn time_name(time: Timestamp) -> String {
+#[must_use]
+pub fn time_name(time: Timestamp) -> String {
     let text = time.to_string().replace(['-', ':'], "");
     format!("{}Z", text.split('.').next().unwrap_or_default())
 }
@@ -245,21 +255,32 @@ fn parse_time(name: &str) -> Option<Timestamp> {
     (time_name(time) == name).then_some(time)
 }
 
+fn parse_volume(file: &str) -> Option<Item> {
+    if let Some(name) = file.strip_suffix(SUFFIX) {
+        return Some(Item::Volume(name.to_owned()));
+    }
+    let (name, end) = file.rsplit_once('.')?;
+    let (kind, data) = end.split_once("-of-")?;
+    let (data, is_dump) = (Timestamp(data.parse().ok()?), kind == "dump");
+    Some(Item::Data(name.to_owned(), Content { data, is_dump }))
+        .filter(|it| it.name().ends_with(file))
+}
+
 /// The cluster, the time and the item at the end of a path.
 fn parse(path: &str) -> Option<(&str, Timestamp, Item)> {
     let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
     let (item, time) = match (parts.next()?, parts.next()?) {
-        (file, "volumes") => {
-            let name = file.strip_suffix(SUFFIX)?;
-            (Item::Volume(name.to_owned()), parts.next()?)
-        }
+        (file, "volumes") => (parse_volume(file)?, parts.next()?),
         (file, time) => {
-            let mut items = [Item::Marker, Item::Incomplete, Item::Cluster].into_iter();
+            let mut items =
+                [Item::Marker, Item::Incomplete, Item::Images, Item::Cluster].into_iter();
             (items.find(|item| item.name() == file)?, time)
         }
     };
     Some((parts.next()?, parse_time(time)?, item))
 }
 
+#[cfg(test)]
+mod data_tests;
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@
 //! # Invariants
 //!
 //! - A node becomes a holder only after it has verified the digest and written the file to its disk.
-//! - An image gets its name only when all its blobs have a holder.
+//! - An image gets its name only when all its blobs have a holder, or return from a backup.
 //! - A blob stays while an image, a [kept specification](crate::state::State::kept_specs) or a lease has it. `apply` checks
 //!   this again before it forgets one.
 //! - A holder is dropped only if its file is gone, if it has left, or if [`COPIES`] better holders have the blob.
@@ -34,9 +34,10 @@
 //! | a holder leaves | its last copies move first; without `--force`, it stays if they cannot |
 //! | a file is damaged or deleted | the first reader or the daily pass removes it; the next listing drops the holder |
 //! | a disk is short of space | a push is refused first; a copy goes to the next node |
-//! | all copies are lost | `doctor` names the image; running tasks continue; a push of the same image repairs it |
-//! | the state returns to a backup | files that it needs are recorded again, and all others are removed |
+//! | all copies are lost | `doctor` names the image, unless it is only history; running tasks continue; a push of the same image repairs it |
+//! | the state returns to a backup | files that it needs are recorded again, or [fetched](backups); all others are removed |
 
+pub mod backups;
 mod cleanup;
 mod copies;
 mod names;

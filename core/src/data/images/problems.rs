@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::backups::returning;
 use super::copies::{COPIES, counted, counts};
+use super::names::services_with;
 use crate::model::Digest;
 use crate::state::State;
 
@@ -26,6 +28,12 @@ pub fn problems(state: &State) -> Vec<String> {
     let (mut problems, mut covered) = (Vec::new(), BTreeSet::new());
     let pinned = state.pinned_images();
     for image in state.images() {
+        // An earlier version can be neither built again nor pruned, and leaves the history in time.
+        let has_run = image.was_used || pinned.contains(image.reference().as_str());
+        let is_lost = copies_of(state, image.content.blobs()) == 0;
+        if has_run && is_lost && services_with(state, image).is_empty() {
+            continue;
+        }
         let subject = match image.replaced_at {
             None => format!("image {}", image.name),
             Some(_) if !pinned.contains(image.reference().as_str()) => continue,
@@ -49,6 +57,12 @@ pub fn problems(state: &State) -> Vec<String> {
 }
 
 fn problem(state: &State, subject: &str, blobs: &[Digest], remedy: &str) -> Option<String> {
+    if let Some(blob) = blobs.iter().find_map(|digest| returning(state, digest)) {
+        let folder = &blob.saved_in;
+        return Some(format!(
+            "{subject} has not returned from {folder} yet: if this lasts, read the leader's log, or {remedy}"
+        ));
+    }
     let copies = |digest: &&Digest| copies_of(state, [**digest].into_iter());
     let worst = blobs.iter().min_by_key(copies)?;
     let (copies, wanted) = (copies(&worst), wanted_copies(state));

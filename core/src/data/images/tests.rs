@@ -1,3 +1,5 @@
+mod in_backups;
+
 use std::time::Duration;
 
 use super::cleanup::{GRACE, KEPT_TAGS};

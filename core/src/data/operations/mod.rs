@@ -10,7 +10,7 @@
 //! | phase | backup | restore | move |
 //! |---|---|---|---|
 //! | Preparing | count the files | unpack and verify next to the volume | copy next to the target's volume |
-//! | Stopped | read into a spool | – | copy what has changed |
+//! | Stopped | read into a spool | for a dump: the [`loader`] | copy what has changed |
 //! | Installing | – | rename the directories | rename the directories |
 //!
 //! The manager that got the request is the *driver*. It passes the data on, proposes `Hold` and `Install`, and renews a
@@ -19,6 +19,7 @@
 //!
 //! From `Stopping` on, the volumes are *held*. Their tasks count as displaced, so they drain and stop, and get
 //! replacements without a failure or a pause. The scheduler places no replacement, and records why.
+//! Before that, the driver waits for jobs and other work: see `work/mod.rs`.
 //!
 //! # Invariants
 //!
@@ -27,7 +28,7 @@
 //! - Phases never repeat. So if `Install`, or the `Succeed` of a backup, is accepted, no task ran since `Confirm`, and
 //!   what was read in between is consistent.
 //! - The owner changes only with `Succeed`, for all volumes in one entry, which also ends the hold.
-//! - Replaced data is removed only after `Succeed`.
+//! - Replaced data is removed only after `Succeed`. What a dump replaces is kept, because a dump may be partial.
 //!
 //! # Failures
 //!
@@ -48,12 +49,16 @@
 //! If the source of an abandoned move is lost before that clean-up, the target has the last copy. It then completes the
 //! installation instead. The owner stays, because tasks may have written there since: the user chooses.
 
+pub mod loader;
+#[cfg(test)]
+mod loader_tests;
 mod plan;
 mod restart;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod tests;
+mod work;
 
 use std::time::Duration;
 
@@ -66,10 +71,11 @@ use crate::state::State;
 use crate::volumes::{Presence, presence};
 
 pub use plan::{
-    Plan, Refused, check_fenced, hostname, plan_backup, plan_move, plan_restore, running_user,
-    unused_name,
+    Plan, Refused, check_fenced, companions, hostname, plan_backup, plan_load, plan_move,
+    plan_question, plan_restore, plan_verify, running_user, unused_name,
 };
 pub use restart::{restarted, stranded};
+pub use work::{AwaitedWork, MAX_WAIT, awaited_work, bar_work};
 
 /// How long an operation outlives the last sign of its driver. That is several elections, and all that a dead driver adds
 /// to the stop of a service.
@@ -79,9 +85,6 @@ pub const LEASE: Duration = Duration::from_secs(15);
 /// start again first.
 pub const INSTALL_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long the record of an ended operation stays, so that a driver that was cut off can still read the result.
-const KEPT_FOR: Duration = Duration::from_secs(600);
-
 /// The end of a hold that has not ended.
 pub(crate) const STILL_HELD: Timestamp = Timestamp(u64::MAX);
 
@@ -89,6 +92,8 @@ pub(crate) const STILL_HELD: Timestamp = Timestamp(u64::MAX);
 pub(crate) fn held_until(state: &State, service: &Service) -> Option<Timestamp> {
     let ends = state.operations().filter_map(|one| {
         let has_held = one.held_at != Timestamp::default() || one.source.is_none();
+        let has_held =
+            has_held || (one.bars_work && crate::rules::work::is_one_time(state, service));
         let mut tasks = state.tasks_of(&service.id);
         let end = if one.is_active() {
             STILL_HELD
@@ -126,10 +131,12 @@ pub fn errands(state: &State) -> impl Iterator<Item = (&Operation, &NodeId, Erra
         let target = operation.target.as_ref()?;
         // A user may have chosen the copy that a failed operation left.
         let is_chosen = |name: &String| state.volume(name).is_some_and(|it| it.node == *target);
+        let job = state.service(&loader::job_id(&operation.id));
         let errand = match operation.phase {
             _ if operation.is_tidy || is_down(state, target) => return None,
             Phase::Preparing | Phase::Stopping | Phase::Stopped => return None,
             Phase::Installing => Errand::Install,
+            _ if job.is_some_and(|it| it.spec.task.is_loader()) => return None,
             Phase::Succeeded => Errand::Tidy,
             Phase::Failed if is_elsewhere(operation) && operation.volumes.iter().any(is_chosen) => {
                 Errand::Tidy
@@ -149,7 +156,7 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
             one.held_at.after(one.max_stop),
             one.since.after(match one.is_active() {
                 true => INSTALL_WITHIN,
-                false => KEPT_FOR,
+                false => Operation::KEPT_FOR,
             }),
         ]
     })
@@ -185,9 +192,9 @@ fn next(state: &State, operation: &Operation, now: Timestamp) -> Option<Operatio
             };
             is_over.then(|| failure(Action::Abandon, error()))
         }
-        Phase::Succeeded | Phase::Failed if operation.is_tidy => {
-            (now >= operation.since.after(KEPT_FOR)).then(|| operation.step(Action::Forget))
-        }
+        Phase::Succeeded | Phase::Failed if operation.is_tidy => (now
+            >= operation.since.after(Operation::KEPT_FOR))
+        .then(|| operation.step(Action::Forget)),
         Phase::Succeeded | Phase::Failed => {
             let mut target = operation.target.iter();
             let is_gone = target.all(|id| state.node(id).is_none());

@@ -26,7 +26,7 @@ pub struct Plan {
 /// Why an operation cannot begin, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(String);
+pub struct Refused(pub(super) String);
 
 impl Plan {
     /// The operation to propose. `apply` sets its times.
@@ -42,11 +42,14 @@ impl Plan {
             phase: OperationPhase::Preparing,
             since: Timestamp::default(),
             renewed_at: Timestamp::default(),
+            bars_work: false,
             held_at: Timestamp::default(),
             max_stop,
             error: String::new(),
             is_tidy: false,
             is_copied: false,
+            data: None,
+            kept_as: None,
         }
     }
 }
@@ -126,6 +129,49 @@ pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<
     })
 }
 
+/// Plans the load of a dump into a running task.
+#[must_use]
+pub fn plan_load(name: &str, task: &Task) -> Plan {
+    Plan {
+        kind: OperationKind::Load,
+        volumes: vec![name.to_owned()],
+        source: task.node.clone(),
+        target: None,
+    }
+}
+
+/// Plans an operation that stands for a question about a restore. It has no volume and is aborted at once, but its record
+/// [keeps the sets](crate::backup_sets::is_being_read) while the user thinks.
+#[must_use]
+pub fn plan_question() -> Plan {
+    Plan {
+        kind: OperationKind::Load,
+        volumes: Vec::new(),
+        source: None,
+        target: None,
+    }
+}
+
+/// Plans the rehearsal of a restore. Its volume has another name, so it delays nothing. Without a target, it takes the
+/// node with the fewest tasks that has room for the volume's tasks once more, or else the volume's node.
+///
+/// # Errors
+/// There is no such node.
+pub fn plan_verify(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
+    let target = match target {
+        Some(target) => target,
+        None => suitable(state, &[name.to_owned()])
+            .or_else(|refused| owner(state, name).or(Err(refused)))?,
+    };
+    check_ready(target)?;
+    Ok(Plan {
+        kind: OperationKind::Verify,
+        volumes: vec![format!("{name}-rehearsal")],
+        source: None,
+        target: Some(target.id.clone()),
+    })
+}
+
 /// Points out a name that may be mistyped: the cluster has volumes, but none of this name, and no service wants one.
 #[must_use]
 pub fn unused_name(state: &State, name: &str) -> Option<String> {
@@ -146,6 +192,7 @@ pub fn running_user<'a>(state: &'a State, name: &str) -> Result<&'a Task, Refuse
     let node = owner(state, name)?;
     let runs = |task: &&Task| task.is_member() && task.status.state == TaskState::Running;
     let users = state.tasks_on(&node.id).filter(runs);
+    let users = users.filter(|task| !task.spec.is_loader());
     let mut users: Vec<&Task> = users
         .filter(|task| task.volumes().iter().any(|it| it == name))
         .collect();
@@ -207,13 +254,13 @@ fn owner<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
         Some(node) => format!("{}, which is not ready", node.description.hostname),
         None => format!("{}, which was removed", volume.hostname),
     };
-    Err(Refused(format!(
-        "volume {name} is on {place}: bring that host back, or use `swarmlet volume restore`"
-    )))
+    let remedy = crate::volumes::remedy(state, name, Some("bring that host back"));
+    Err(Refused(format!("volume {name} is on {place}: {remedy}")))
 }
 
 /// A volume, followed by all that are used together with it, directly or through others.
-fn companions(state: &State, name: &str) -> Vec<String> {
+#[must_use]
+pub fn companions(state: &State, name: &str) -> Vec<String> {
     let of_tasks = state.tasks().filter(|task| task.is_member());
     let of_services = state.services().filter(|service| !service.removing);
     let groups: BTreeSet<Vec<String>> = of_tasks
@@ -252,8 +299,7 @@ fn check_restartable(state: &State, name: &str, node: &Node) -> Result<(), Refus
 /// # Errors
 /// The volume's node is down, but its host answers.
 pub fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
-    let node = tying(state, name).and_then(|volume| state.node(&volume.node));
-    let node = node.filter(|it| it.status.state == NodeState::Down && it.host_answers());
+    let node = crate::volumes::unfenced(state, name);
     let Some(host) = node.map(|node| &node.description.hostname) else {
         return Ok(());
     };

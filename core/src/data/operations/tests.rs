@@ -42,7 +42,7 @@ fn begin(world: &mut World, plan: Plan) -> Operation {
     operation
 }
 
-fn take(world: &mut World, operation: &Operation, action: Action) -> bool {
+pub(super) fn take(world: &mut World, operation: &Operation, action: Action) -> bool {
     let mut step = operation.step(action);
     let identity = |name: &String| (name.clone(), "new".to_owned());
     step.identities = operation.volumes.iter().map(identity).collect();
@@ -50,7 +50,7 @@ fn take(world: &mut World, operation: &Operation, action: Action) -> bool {
 }
 
 /// Lets the leader decide, and the agents stop and start what they are told to.
-fn settle(world: &mut World) {
+pub(super) fn settle(world: &mut World) {
     for _ in 0..3 {
         world.settle();
         let tasks = world.state.tasks();
@@ -129,7 +129,7 @@ fn tasks_start_again_without_the_driver() {
         assert_eq!(now(&world, &operation), (Phase::Failed, expected));
         assert_eq!(world.members()[0].status.state, TaskState::Running);
         assert!(!take(&mut world, &operation, Action::Succeed));
-        world.pass(KEPT_FOR);
+        world.pass(Operation::KEPT_FOR);
         settle(&mut world);
         assert_eq!(world.state.operations().count(), 0);
     }

@@ -54,6 +54,9 @@ fn service(old: Option<&Service>, new: &Service) -> Option<String> {
         None if is_job => ("create", " (the job runs again)"),
         None => ("create", ""),
         Some(old) if new.removing && !old.removing => ("remove", ""),
+        Some(old) if old.spec == new.spec && old.gate != new.gate => {
+            ("keep", " (the running deployment no longer changes it)")
+        }
         Some(old) if old.spec == new.spec => return None,
         Some(old) if old.spec_version == new.spec_version => ("update", " (no task is replaced)"),
         Some(_) if is_triggered => ("update", ""),

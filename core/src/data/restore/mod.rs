@@ -19,6 +19,7 @@
 //!
 //! `manager/src/cluster_backup/mod.rs` has the table of failures.
 
+mod accepted;
 mod changes;
 mod new_host;
 mod same_cluster;

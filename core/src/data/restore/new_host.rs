@@ -133,6 +133,10 @@ pub fn next_return(state: &State) -> impl Iterator<Item = NextReturn<'_>> {
         if record.is_none_or(|record| record.node != lost.node) {
             return Some(NextReturn::End(&lost.name));
         }
+        if record.is_some_and(|record| crate::volumes::unconfirmed(state, record).is_some()) {
+            // A node that has yet to report may have a newer copy.
+            return None;
+        }
         // The host has joined again, or the volume was moved after the backup. Such data is newer than the backup.
         let is_kept = |node: &Node| {
             let list = state.node_volumes(&node.id);

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
+use super::accepted::{self, kept};
 use super::{RestoreError, changes};
 use crate::apply::apply;
 use crate::command::{Command, Proposal};
+use crate::images::backups::{Supply, blobs_in_use};
+use crate::images::copies_of;
 use crate::model::{
     Certificate, Cluster, ContainerSpec, DeploymentId, FileId, IssuedCertificate, NetworkSpec,
-    Restoration, Service, ServiceId, ServiceSpec, StackChange, StoredFile, Version,
+    Restoration, SavedBlobs, Service, ServiceId, ServiceSpec, StackChange, StoredFile, Version,
 };
 use crate::random::Random;
 use crate::state::State;
@@ -21,7 +24,7 @@ const MAX_CERTIFICATES: usize = 100;
 pub struct Plan {
     /// To be proposed in this order. Only the last one has an effect. Empty if nothing changes.
     pub commands: Vec<Command>,
-    /// One line for each object that changes.
+    /// One line for each object that changes, or that cannot return as it was saved.
     pub changes: Vec<String>,
 }
 
@@ -32,7 +35,12 @@ type Versions = BTreeMap<FileId, FileId>;
 ///
 /// # Errors
 /// [`RestoreError`] names what prevents the restore.
-pub fn plan(state: &State, backup: &State, random: &mut Random) -> Result<Plan, RestoreError> {
+pub fn plan(
+    state: &State,
+    backup: &State,
+    supply: &Supply,
+    random: &mut Random,
+) -> Result<Plan, RestoreError> {
     let (own, saved) = state
         .cluster()
         .zip(backup.cluster())
@@ -44,8 +52,9 @@ pub fn plan(state: &State, backup: &State, random: &mut Random) -> Result<Plan, 
         return Err(RestoreError::Newer(saved.schema));
     }
     let mut parts = networks(state, backup)?;
-    let versions = files(state, backup, &mut parts);
-    services(state, backup, &versions, &mut parts)?;
+    let (wanted, notes) = accepted::services(state, backup);
+    let versions = files(state, backup, &wanted, &mut parts);
+    services(state, &wanted, &versions, &mut parts)?;
     let is_new = |file: &&StoredFile| {
         !file.replaced && backup.file_named(file.kind, &file.spec.name).is_none()
     };
@@ -68,10 +77,23 @@ pub fn plan(state: &State, backup: &State, random: &mut Random) -> Result<Plan, 
     for outcome in apply(&mut after, Version(state.version().0 + 1), &proposal) {
         outcome?;
     }
-    let changes = changes::between(state, &after);
-    if changes.is_empty() {
+    let mut lacking = blobs_in_use(&after);
+    lacking.retain(|digest| copies_of(state, [*digest].into_iter()) == 0);
+    let (mut changes, blobs) = (
+        changes::between(state, &after),
+        supply.choose(state, &lacking),
+    );
+    let is_expected = |saved: &SavedBlobs| {
+        let mut records = saved.digests.iter().map(|digest| state.blob(digest));
+        records.all(|blob| blob.is_some_and(|it| it.saved_in == saved.folder))
+    };
+    if changes.is_empty() && blobs.iter().all(is_expected) {
         proposal.commands.clear();
+    } else if let Some(Command::Restore(last)) = proposal.commands.last_mut() {
+        last.blobs = blobs;
+        changes.extend(notes);
     }
+    changes.extend(supply.lines(&after, &lacking));
     let commands = proposal.commands;
     Ok(Plan { commands, changes })
 }
@@ -106,9 +128,14 @@ fn networks(state: &State, backup: &State) -> Result<Vec<StackChange>, RestoreEr
 
 /// Adds the changes for the versions that were current or in use. A secret that was created again with the same content
 /// keeps its new identifier, so that its tasks stay.
-fn files(state: &State, backup: &State, parts: &mut Vec<StackChange>) -> Versions {
+fn files(
+    state: &State,
+    backup: &State,
+    wanted: &[Service],
+    parts: &mut Vec<StackChange>,
+) -> Versions {
     let is_used = |id: &FileId| {
-        let mut used = kept(backup).flat_map(|service| service.spec.files());
+        let mut used = wanted.iter().flat_map(|service| service.spec.files());
         used.any(|(_, _, used)| used == Some(id))
     };
     let mut versions = Versions::new();
@@ -138,7 +165,7 @@ fn files(state: &State, backup: &State, parts: &mut Vec<StackChange>) -> Version
 
 fn services(
     state: &State,
-    backup: &State,
+    wanted: &[Service],
     versions: &Versions,
     parts: &mut Vec<StackChange>,
 ) -> Result<(), RestoreError> {
@@ -147,12 +174,12 @@ fn services(
         discriminant(&one.spec.mode) == discriminant(&other.spec.mode)
     };
     for own in kept(state) {
-        let saved = backup.service_named(&own.spec.name);
+        let saved = wanted.iter().find(|it| it.spec.name == own.spec.name);
         if saved.is_none_or(|saved| !is_like(own, saved)) {
             parts.push(StackChange::RemoveService(own.id.clone()));
         }
     }
-    for saved in kept(backup) {
+    for saved in wanted {
         let mut spec = with_versions(&saved.spec, versions);
         let own = state.service_named(&spec.name);
         let id: &ServiceId = match own.filter(|own| is_like(own, saved)) {
@@ -176,11 +203,6 @@ fn services(
         parts.push(StackChange::PutService { id, spec });
     }
     Ok(())
-}
-
-fn kept(state: &State) -> impl Iterator<Item = &Service> {
-    let services = state.services();
-    services.filter(|service| !service.removing && service.spec.one_off.is_none())
 }
 
 fn with_versions(saved: &ServiceSpec, versions: &Versions) -> ServiceSpec {
@@ -217,6 +239,7 @@ fn restoration(state: &State, backup: &State, id: DeploymentId, changes: u32) ->
     Restoration {
         id,
         changes,
+        blobs: Vec::new(),
         volumes: volumes.cloned().collect(),
         account: account.filter(|_| state.acme_account().is_none()).cloned(),
         certificates: certificates

@@ -67,7 +67,12 @@ fn remove(world: &mut World, number: u8) {
 }
 
 fn planned(world: &World, backup: &State) -> Result<Plan, RestoreError> {
-    plan(&world.state, backup, &mut Random::new(1))
+    plan(
+        &world.state,
+        backup,
+        &Default::default(),
+        &mut Random::new(1),
+    )
 }
 
 /// Restores, and checks that a second restore has nothing to do.

@@ -29,27 +29,33 @@
 //! | a clone of a host joins under another name | its volumes are further copies, despite their identities |
 //! | a node is down | its last report counts, so a task waits for the only copy |
 //! | the cluster is restored | new volumes wait until every node has reported again or was removed |
-//! | … and a volume was moved after the backup | tasks wait for the reports of nodes that are not down; a copy that the backup lacks makes a user choose |
-//! | … and its target reports late, or joins again within a day | the same, but a task that has started on the source continues |
-//! | … and the backup has the target's copy as left over | not noticed: a move keeps the identity of an existing copy |
+//! | … and a volume got another node after the backup | tasks wait for the reports of nodes that are not down; a later stamp (`stamps.rs`), or a copy that the backup lacks, makes a user choose |
+//! | … and the earlier node was down then, and the later one reports late | the same, but a task that has started meanwhile continues |
+//! | … and the backup has the later copy as given up | its stamp takes that back, so no backup replaces it |
 //! | a node has version 0.1 | its records get no identity, and its copies are unknown |
 //! | a report is lost, or the leader changes | the session repeats the list with each heartbeat until the state has it |
 //! | a node has too many volumes | its list is partial, and nothing counts as missing there |
 
+mod advice;
 mod drivers;
 mod search;
+mod stamps;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
+pub use advice::backup_advice;
+pub(crate) use advice::remedy;
 pub(crate) use drivers::check_drivers;
 pub use search::{external, outdated_choice};
 pub(crate) use search::{may_get, old_copies, other_copies, unconfirmed, unrecorded};
+pub use stamps::{newer_host, stamps_due};
 
 use crate::command::Command;
 use crate::model::{
-    Node, NodeId, NodeVolumes, ReportedVolume, Volume, VolumeList, VolumeRemoval, VolumeReport,
+    Node, NodeId, NodeState, NodeVolumes, NoticeKind, ReportedVolume, RuntimeKind, Volume,
+    VolumeList, VolumeRemoval, VolumeReport,
 };
 use crate::rules::volume::heir;
 use crate::state::State;
@@ -103,12 +109,37 @@ pub fn held_by<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = &'a
     })
 }
 
+/// The volumes that are lost with a node's host.
+pub fn at_stake<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = &'a Volume> {
+    let is_lost = node.noticed() == Some(NoticeKind::Termination)
+        && node.description.runtime == RuntimeKind::Docker;
+    let reported = state.node_volumes(&node.id).filter(|it| !it.is_partial);
+    state.volumes().filter(move |volume| {
+        is_lost
+            && volume.node == node.id
+            && !volume.is_per_node
+            && reported.is_none_or(|it| it.get(&volume.name).is_some())
+    })
+}
+
+/// The node of a volume, if it is down but its host answers. A task may still write there.
+pub(crate) fn unfenced<'a>(state: &'a State, name: &str) -> Option<&'a Node> {
+    let node = state.node(&state.volume(name).filter(|it| !it.is_per_node)?.node);
+    node.filter(|it| it.status.state == NodeState::Down && it.host_answers())
+}
+
 /// The command that brings the state up to a node's [bounded](VolumeList::bounded) list; `None` if nothing is new.
 #[must_use]
 pub fn report(state: &State, node: &NodeId, list: &VolumeList) -> Option<Command> {
     state.node(node)?;
     let known = state.node_volumes(node);
-    let is_new = |it: &&ReportedVolume| known.and_then(|known| known.get(&it.name)) != Some(*it);
+    // An older manager would drop the stamps.
+    let has_stamps = crate::rules::is_in_force(state, crate::rules::RECOVERY);
+    let copies = list.volumes.iter().cloned().map(|mut copy| {
+        copy.stamp.take_if(|_| !has_stamps);
+        copy
+    });
+    let is_new = |it: &ReportedVolume| known.and_then(|known| known.get(&it.name)) != Some(it);
     let names: BTreeSet<&String> = list.volumes.iter().map(|it| &it.name).collect();
     let before = known.iter().flat_map(|known| &known.volumes);
     let gone = before.filter(|it| !names.contains(&it.name));
@@ -119,7 +150,7 @@ pub fn report(state: &State, node: &NodeId, list: &VolumeList) -> Option<Command
     };
     let report = VolumeReport {
         node: node.clone(),
-        present: list.volumes.iter().filter(is_new).cloned().collect(),
+        present: copies.filter(is_new).collect(),
         gone: gone.map(|it| it.name.clone()).collect(),
         is_partial: list.is_partial,
         refused: list.refused.iter().filter(is_awaited).cloned().collect(),

@@ -1,6 +1,6 @@
 //! Finds the data of a volume that has no record, and names the copies that a user can choose.
 
-use super::{current, hostnames, is_recorded};
+use super::{current, hostnames, is_recorded, newer_host};
 use crate::model::{
     MountKind, Node, NodeId, NodeState, ProblemKind, ReportedVolume, RuntimeKind, Volume,
     VolumeCopy,
@@ -23,12 +23,19 @@ pub(crate) fn unrecorded<'a>(state: &'a State, name: &str) -> Result<Option<&'a 
 pub(crate) fn unconfirmed(state: &State, volume: &Volume) -> Option<String> {
     let will_report = |node: &&Node| {
         let mut kinds = node.problems.iter().map(|problem| &problem.kind);
-        node.id != volume.node
-            && node.status.state != NodeState::Down
+        node.status.state != NodeState::Down
             && node.description.runtime == RuntimeKind::Docker
             && !kinds.any(|kind| matches!(kind, ProblemKind::Engine { .. }))
     };
-    let awaited: Vec<&Node> = behind(state).filter(will_report).collect();
+    let awaited = behind(state).filter(will_report);
+    let (own, awaited): (Vec<&Node>, Vec<&Node>) = awaited.partition(|it| it.id == volume.node);
+    if awaited.is_empty() && !own.is_empty() {
+        // Its stamp may name a node that is down.
+        let (name, host) = (&volume.name, hostnames(own));
+        return Some(format!(
+            "volume {name} is on {host}, which has not reported its volumes since the cluster was restored: wait for it"
+        ));
+    }
     (!awaited.is_empty()).then(|| {
         format!(
             "volume {} may have moved to {} after the backup from which the cluster was restored: waiting for a \
@@ -53,7 +60,14 @@ pub fn outdated_choice(state: &State, name: &str, node: &NodeId) -> Option<Strin
     let is_doubted = volume.identity.as_deref() == Some(Volume::LOST) && !is_given_up;
     let last = state.node(&volume.node);
     let last = last.map_or(&volume.hostname, |it| &it.description.hostname);
-    (volume.node != *node && !volume.is_per_node && !is_doubted).then(|| {
+    let (last, is_outdated) = match newer_host(state, volume) {
+        Some(newer) => (newer, newer != chosen),
+        None => (
+            last.as_str(),
+            volume.node != *node && !volume.is_per_node && !is_doubted,
+        ),
+    };
+    is_outdated.then(|| {
         format!("tasks last used volume {name} on {last}: the copy on {chosen} lacks what they have written there")
     })
 }
@@ -116,8 +130,9 @@ pub(crate) fn old_copies(state: &State, name: &str) -> Option<String> {
         return None;
     }
     let node = argument(&old);
+    let backup = super::backup_advice(state, name).map_or(String::new(), |it| it + ", or ");
     Some(format!(
-        "volume {name} was given up, and its old data is still on {}: use it with `swarmlet volume use {name} {node}`, \
+        "volume {name} was given up, and its old data is still on {}: {backup}use it with `swarmlet volume use {name} {node}`, \
          or delete it with `swarmlet volume rm --node {node} {name}`",
         hostnames(old.iter().copied())
     ))

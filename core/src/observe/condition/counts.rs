@@ -66,6 +66,11 @@ impl Counts {
         self.running < self.wanted.min(self.total.saturating_sub(self.completed))
     }
 
+    /// Whether a service that is no job should run a task, and runs none.
+    pub(crate) fn is_down(self) -> bool {
+        !self.is_job && self.running == 0 && self.is_short()
+    }
+
     pub(super) fn is_complete(self) -> bool {
         self.completed >= self.total
     }

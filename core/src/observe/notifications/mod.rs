@@ -1,17 +1,19 @@
 //! Decides which failures the leader posts to the URL of `cluster update --notify`, and when.
 //!
 //! ```text
-//! state, events ─▶ observe ─┐                  ┌─ log ─▶ POST ─▶ end ─▶ log
-//! a failed backup ─▶ report ┴▶ incidents ─▶ begin
+//! findings, events ─▶ observe ─┐                  ┌─ log ─▶ POST ─▶ end ─▶ log
+//! a failed backup ──▶ failed ──┴─▶ incidents ─▶ begin
 //! ```
 //!
 //! Each function changes a copy of the [`Notifier`], which the leader then writes to the log. The leader keeps nothing
-//! else, so its successor continues where it stopped. `troubles` finds the failures in the state.
+//! else, so its successor continues where it stopped. The failures are the [`findings`] of the state.
 //!
 //! # Invariants
 //!
 //! - An attempt is in the log before it is made. No sequence of leaders exceeds the limits below.
 //! - A failure that lasts is told once. Further failures of the same object are counted, and told after a quiet time.
+//! - The end of a failure is told after a pause, which doubles each time the object recovers. This bounds the messages
+//!   about an object that comes and goes. A new failure waits at most for that pause, and not at all once the end was told.
 //! - After a burst of [`BURST`] messages, there is at most one per [`PACE`]. It has all incidents that are due.
 //! - The record is bounded. What it gives up is counted, and the next delivered message and `doctor` name the number.
 //!
@@ -23,21 +25,32 @@
 //! | the leader dies before the POST | the next one posts after the pause |
 //! | the leader dies between the POST and its record | the message comes a second time |
 //! | a leader is cut off | it cannot record an attempt, so it makes none |
-//! | the managers have no quorum | nothing is posted, not even this |
+//! | the managers have no quorum | nothing is posted, and the pings end |
 //! | a hundred services fail at once | one message lists [`MAX_LISTED`] of them, and counts the others |
 //! | a backup of the cluster is restored | it brings its URL; failures that last may be told again |
 
+mod deployments;
 #[cfg(test)]
 mod tests;
-mod troubles;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::events::Event;
+use crate::findings::{self, BACKUP, DISK, Finding, FindingLevel, JOB, NODE, NODE_PROBLEM};
 use crate::model::{Content, Incident, Notifier, OperationKind, Timestamp, cut};
+use crate::rules::{RECOVERY, is_in_force};
 use crate::state::State;
-use troubles::{BACKUP, DEPLOYMENT, JOB, LASTING, MOVE, RESTORE, Trouble};
 
+/// The kinds that are events, and have no end.
+const RESTORE: &str = "restore-failed";
+const MOVE: &str = "move-failed";
+const DEPLOYMENT: &str = "deployment-failed";
+
+/// How long an object must stay well before the end of its first failure is told.
+const SETTLE: Duration = Duration::from_secs(10);
+/// The due time of an end while it is unclear whether the failure is back.
+const POSTPONED: Timestamp = Timestamp(u64::MAX);
 /// How far a new leader looks back in the events. Shorter than every quiet time, so that it repeats none of them.
 pub const LOOK_BACK: Duration = Duration::from_secs(120);
 /// One cause has several effects within seconds. They share a message.
@@ -68,6 +81,8 @@ const MAX_TEXT_BYTES: usize = 500;
 pub struct Message {
     /// The incidents that it covers.
     pub incidents: Vec<Incident>,
+    /// The incidents whose end it tells.
+    pub resolved: Vec<Incident>,
     /// See [`Notifier::lost`].
     pub lost: u32,
 }
@@ -77,8 +92,8 @@ pub fn set_url(notifier: &mut Notifier, url: &str, now: Timestamp) {
     if notifier.url.0 == url.as_bytes() {
         return;
     }
-    if notifier.url.0.is_empty() {
-        notifier.since = now;
+    if !notifier.is_on() || url.is_empty() {
+        (notifier.since, notifier.incidents, notifier.lost) = (now, Vec::new(), 0);
     }
     notifier.url = Content(url.into());
     notifier.paced_until = now;
@@ -104,104 +119,178 @@ pub fn failed(
     reason: &str,
     now: Timestamp,
 ) {
-    let trouble = Trouble {
-        kind: match kind {
-            OperationKind::Backup => BACKUP,
-            OperationKind::Restore => RESTORE,
-            OperationKind::Move => MOVE,
-        },
-        subject: what.to_owned(),
-        occurrence: now.0.to_string(),
-        text: format!("{kind} of {what} failed: {reason}"),
+    let name = match kind {
+        OperationKind::Backup | OperationKind::Verify => BACKUP,
+        OperationKind::Restore | OperationKind::Load => RESTORE,
+        OperationKind::Move => MOVE,
     };
-    if !note(notifier, &trouble, MAX_INCIDENTS, now) {
+    let found = report(
+        name,
+        what,
+        now.0,
+        format!("{kind} of {what} failed: {reason}"),
+    );
+    if notifier.is_on() && !note(notifier, &found, MAX_INCIDENTS, now) {
         notifier.lost = notifier.lost.saturating_add(1);
     }
 }
 
-/// Records the new failures of the state and of the latest events, and forgets those that are over.
+/// An event, in the form of a finding.
+fn report(kind: &str, subject: &str, occurrence: impl ToString, text: String) -> Finding {
+    let found = FindingLevel::Warning.of("", text, "").numbered(occurrence);
+    found.posted(kind, subject, Some(Timestamp(0)))
+}
+
+/// Records the failures of the state and of the latest events that have begun or ended.
 pub fn observe(notifier: &mut Notifier, state: &State, events: &[Event], now: Timestamp) {
-    let troubles = troubles::find(state, events, notifier.since, now);
+    let mut found = findings::all(state, now);
+    found.extend(deployments::failed(state, events, notifier.since, now));
     notifier.incidents.retain_mut(|incident| {
-        let lasts = troubles.iter().any(|trouble| trouble.is_about(incident));
-        if !lasts && incident.occurrence == LASTING {
+        let lasts = found.iter().any(|it| sustains(it, incident));
+        let has_end = ![RESTORE, MOVE, DEPLOYMENT].contains(&&*incident.kind);
+        if !lasts && has_end && !incident.occurrence.is_empty() {
             incident.occurrence.clear();
+            // A manager of an earlier version would drop these fields.
+            if is_in_force(state, RECOVERY) {
+                incident.recoveries = incident.recoveries.saturating_add(1);
+                incident.end_due_at = Some(now.after(pause(incident)));
+            }
         }
-        lasts || incident.untold > 0 || now < incident.due_at
+        incident.end_due_at = incident.end_due_at.map(|due| match due {
+            _ if lasts && due <= now.after(GATHER) => POSTPONED,
+            POSTPONED if !lasts => now.after(SETTLE),
+            _ => due,
+        });
+        lasts || incident.untold > 0 || incident.end_due_at.is_some() || now < incident.due_at
     });
-    for trouble in &troubles {
-        note(notifier, trouble, MAX_TROUBLES, now);
+    found.retain(|it| it.posted_from.is_some_and(|from| from <= now));
+    let latest = BTreeMap::from_iter(found.iter().map(|it| ((&it.kind, &it.subject), it)));
+    for finding in latest.into_values() {
+        note(notifier, finding, MAX_TROUBLES, now);
     }
 }
 
+/// Whether an incident is not over as long as this finding exists.
+fn sustains(finding: &Finding, incident: &Incident) -> bool {
+    match (&*finding.kind, &*incident.kind) {
+        (BACKUP, BACKUP) => true,
+        // A lost node reports no problems.
+        (NODE, DISK | NODE_PROBLEM) => {
+            incident.subject.split(' ').next() == Some(&*finding.subject)
+        }
+        _ => incident.is(&finding.kind, &finding.subject),
+    }
+}
+
+/// How long a change of an object that has recovered waits for its message.
+fn pause(incident: &Incident) -> Duration {
+    let factor = 2_u32.saturating_pow(incident.recoveries.saturating_sub(1));
+    SETTLE.saturating_mul(factor).min(QUIET)
+}
+
 /// Returns `false` if there is no room.
-fn note(notifier: &mut Notifier, trouble: &Trouble, room: usize, now: Timestamp) -> bool {
+fn note(notifier: &mut Notifier, found: &Finding, room: usize, now: Timestamp) -> bool {
     let incidents = &mut notifier.incidents;
-    let position = match incidents.iter().position(|it| trouble.is_about(it)) {
+    let position = match incidents
+        .iter()
+        .position(|it| it.is(&found.kind, &found.subject))
+    {
         Some(position) => position,
         None if incidents.len() >= room => return false,
         None => {
             incidents.push(Incident {
-                kind: trouble.kind.to_owned(),
-                subject: trouble.subject.clone(),
+                kind: found.kind.clone(),
+                subject: found.subject.clone(),
                 ..Incident::default()
             });
             incidents.len() - 1
         }
     };
     let incident = &mut incidents[position];
-    if incident.occurrence != trouble.occurrence {
-        if incident.untold == 0 {
-            incident.due_at = incident.due_at.max(now.after(GATHER));
+    if incident.occurrence != found.occurrence {
+        let due_at = match incident.end_due_at.take() {
+            // The last message about the object still says that it has failed.
+            Some(_) => now.after(pause(incident)),
+            // Only a node that was ready is lost again, even if its predecessor of the same name is still down.
+            None if incident.occurrence.is_empty() || incident.kind == NODE => now.after(GATHER),
+            None => incident.due_at.max(now.after(GATHER)),
+        };
+        if incident.untold == 0 || due_at < incident.due_at {
+            incident.due_at = due_at;
         }
-        incident.occurrence.clone_from(&trouble.occurrence);
-        incident.text = cut(trouble.text.clone(), MAX_TEXT_BYTES);
+        incident.occurrence.clone_from(&found.occurrence);
+        incident.text = cut(found.text.clone(), MAX_TEXT_BYTES);
         incident.at = now;
         incident.untold = incident.untold.saturating_add(1);
     }
     true
 }
 
+/// Whether something waits for a message, and may be posted now.
+#[must_use]
+pub fn is_due(notifier: &Notifier, now: Timestamp) -> bool {
+    now >= notifier.retry_at
+        && notifier.paced_until <= now.after(PACE * (BURST - 1))
+        && notifier.incidents.iter().any(|it| has_news(it, now))
+}
+
+fn has_news(incident: &Incident, at: Timestamp) -> bool {
+    (incident.untold > 0 && incident.due_at <= at) || has_ended(incident, at)
+}
+
+fn has_ended(incident: &Incident, at: Timestamp) -> bool {
+    incident.end_due_at.is_some_and(|due| due <= at)
+}
+
 /// Begins an attempt if one is due. The caller posts the message only after the record is in the log.
 pub fn begin(notifier: &mut Notifier, now: Timestamp) -> Option<Message> {
-    if now < notifier.retry_at || notifier.paced_until > now.after(PACE * (BURST - 1)) {
+    if !is_due(notifier, now) {
         return None;
     }
     for incident in &mut notifier.incidents {
         if incident.attempts >= MAX_ATTEMPTS {
             notifier.lost = notifier.lost.saturating_add(incident.untold);
-            (incident.untold, incident.attempts) = (0, 0);
+            (incident.untold, incident.attempts, incident.end_due_at) = (0, 0, None);
         }
     }
-    let is_due = |incident: &Incident, at| incident.untold > 0 && incident.due_at <= at;
-    if !notifier.incidents.iter().any(|it| is_due(it, now)) {
+    if !is_due(notifier, now) {
         return None;
     }
-    let mut incidents = Vec::new();
-    for incident in &mut notifier.incidents {
-        if is_due(incident, now.after(GATHER)) {
-            incident.attempts += 1;
-            incidents.push(incident.clone());
-        }
+    let (mut incidents, mut resolved, soon) = (Vec::new(), Vec::new(), now.after(GATHER));
+    for incident in notifier
+        .incidents
+        .iter_mut()
+        .filter(|it| has_news(it, soon))
+    {
+        incident.attempts += 1;
+        incidents.extend((incident.untold > 0).then(|| incident.clone()));
+        resolved.extend(has_ended(incident, soon).then(|| incident.clone()));
     }
     let pause = RETRY.0.saturating_mul(1 << notifier.attempts.min(16));
     notifier.retry_at = now.after(pause.min(RETRY.1));
     notifier.attempts = notifier.attempts.saturating_add(1);
     let lost = notifier.lost;
-    Some(Message { incidents, lost })
+    Some(Message {
+        incidents,
+        resolved,
+        lost,
+    })
 }
 
 /// Records the result of an attempt. Failures that were noted meanwhile stay untold.
 pub fn end(notifier: &mut Notifier, sent: &Message, result: Result<(), String>, now: Timestamp) {
     if result.is_ok() {
         for incident in &mut notifier.incidents {
-            let is_it = |it: &&Incident| it.kind == incident.kind && it.subject == incident.subject;
-            let Some(told) = sent.incidents.iter().find(is_it) else {
+            let is_it = |it: &&Incident| incident.is(&it.kind, &it.subject);
+            let ended = sent.resolved.iter().find(is_it);
+            let Some(told) = sent.incidents.iter().find(is_it).or(ended) else {
                 continue;
             };
             incident.untold = incident.untold.saturating_sub(told.untold);
             incident.attempts = 0;
+            incident.end_due_at.take_if(|_| ended.is_some());
             incident.due_at = now.after(match incident.kind.as_str() {
+                _ if ended.is_some() && incident.untold > 0 => GATHER,
                 DEPLOYMENT | JOB => SHORT_QUIET,
                 _ => QUIET,
             });

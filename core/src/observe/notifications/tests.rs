@@ -1,10 +1,11 @@
 use super::*;
+use crate::backup_schedule::{self, Settings};
 use crate::command::Command;
 use crate::model::{
-    AcmeFailure, Availability, Certificate, NodeState, PortTls, RestartCondition, Task, TaskState,
-    Version,
+    AcmeFailure, Availability, Certificate, DiskUser, NodeState, NotifierPing, PortTls, Problem,
+    ProblemKind, RestartCondition, Task, TaskState, Version,
 };
-use crate::testing::{World, ingress, spec};
+use crate::testing::{World, ingress, node, node_id, spec};
 
 /// A cluster whose leader keeps nothing between two rounds, as if it changed each time.
 struct Watched {
@@ -39,8 +40,8 @@ impl Watched {
         result
     }
 
-    fn fail_backup(&mut self, what: &str) {
-        self.edit(|it, _, now| failed(it, OperationKind::Backup, what, "no space", now));
+    fn fail_move(&mut self, what: &str) {
+        self.edit(|it, _, now| failed(it, OperationKind::Move, what, "no space", now));
     }
 
     fn run(&mut self, seconds: u64) {
@@ -65,9 +66,17 @@ impl Watched {
     }
 
     fn told(&self) -> Vec<String> {
-        let incidents = self.posted.iter().flat_map(|(_, it)| &it.incidents);
         let line = |it: &Incident| format!("{} {} x{}", it.kind, it.subject, it.untold);
-        incidents.map(line).collect()
+        let end = |it: &Incident| format!("{} {} ended", it.kind, it.subject);
+        let messages = self.posted.iter().map(|(_, it)| it);
+        messages
+            .flat_map(|it| {
+                it.incidents
+                    .iter()
+                    .map(line)
+                    .chain(it.resolved.iter().map(end))
+            })
+            .collect()
     }
 
     fn notifier(&self) -> &Notifier {
@@ -84,21 +93,152 @@ fn a_lost_node_is_told_once_and_a_drained_one_never() {
     it.run(8000);
     assert_eq!(it.told(), ["node-lost n2 x1"]);
     it.world.node_is(2, NodeState::Ready);
-    it.run(1);
+    it.run(3700);
+    assert_eq!(it.told()[1..], ["node-lost n2 ended"]);
     assert_eq!(it.notifier().incidents, []);
 }
 
 #[test]
-fn a_node_that_comes_and_goes_is_told_once_an_hour() {
-    let mut it = Watched::new();
-    for _ in 0..70 {
-        for state in [NodeState::Down, NodeState::Ready] {
+fn a_second_loss_is_told_whether_the_end_of_the_first_was_told_or_not() {
+    for (well, expected) in [(30, &[3, 40, 63][..]), (2, &[3, 42])] {
+        let mut it = Watched::new();
+        for (state, seconds) in [
+            (NodeState::Down, 30),
+            (NodeState::Ready, well),
+            (NodeState::Down, 600),
+        ] {
             it.world.node_is(2, state);
-            it.run(30);
+            it.run(seconds);
         }
+        assert_eq!(it.seconds(), expected);
+        assert_eq!(it.told().last().unwrap(), "node-lost n2 x1");
     }
-    assert_eq!(it.seconds(), [3, 3603]);
-    assert_eq!(it.told(), ["node-lost n2 x1", "node-lost n2 x60"]);
+}
+
+#[test]
+fn the_loss_of_a_new_node_with_the_name_of_a_lost_one_is_told() {
+    for number in [0, 4] {
+        let mut it = Watched::new();
+        it.world.node_is(2, NodeState::Down);
+        it.run(30);
+        let mut node = Box::new(node(number));
+        node.description.hostname = "n2".to_owned();
+        it.world.ok(Command::AddNode { node });
+        it.world.node_is(number, NodeState::Down);
+        it.run(30);
+        assert_eq!(it.seconds(), [3, 33]);
+    }
+}
+
+#[test]
+fn a_node_that_comes_and_goes_causes_few_messages_and_is_not_called_well() {
+    let mut it = Watched::new();
+    for _ in 0..240 {
+        it.world.node_is(2, NodeState::Down);
+        it.run(30);
+        assert!(!it.told().last().unwrap().ends_with("ended"));
+        it.world.node_is(2, NodeState::Ready);
+        it.run(30);
+    }
+    let seconds = it.seconds();
+    assert!(seconds.len() <= 12, "{seconds:?}");
+    it.run(3600);
+    assert_eq!(it.told().last().unwrap(), "node-lost n2 ended");
+    let told = it.posted.iter().flat_map(|(_, it)| &it.incidents);
+    assert_eq!(told.map(|it| it.untold).sum::<u32>(), 240);
+}
+
+#[test]
+fn a_full_disk_ends_only_once_its_node_says_so() {
+    let mut it = Watched::new();
+    let kind = ProblemKind::Disk {
+        user: DiskUser::Mount,
+        path: "data".to_owned(),
+        free_bytes: 0,
+        total_bytes: 1,
+    };
+    let since = it.world.now;
+    for problems in [vec![Problem { since, kind }], Vec::new()] {
+        it.world.ok(Command::ReportProblems {
+            id: node_id(2),
+            problems,
+        });
+        it.run(5);
+    }
+    it.world.node_is(2, NodeState::Unknown);
+    it.run(100);
+    assert_eq!(it.told(), ["disk-full n2 data x1"]);
+    it.world.node_is(2, NodeState::Ready);
+    it.run(11);
+    assert_eq!(it.told()[1..], ["disk-full n2 data ended"]);
+}
+
+#[test]
+fn a_service_is_down_until_a_task_runs() {
+    let mut it = Watched::new();
+    for number in 1..=3 {
+        it.world.availability(number, Availability::Pause);
+    }
+    it.world.create(1, spec("web", 1));
+    it.world.settle();
+    it.run(100);
+    it.world.availability(1, Availability::Active);
+    it.world.settle();
+    it.run(100);
+    it.world.run_all();
+    it.run(100);
+    assert_eq!(it.told(), ["service-down web x1", "service-down web ended"]);
+    assert_eq!(it.seconds(), [63, 210]);
+}
+
+#[test]
+fn a_failed_backup_ends_with_a_success_and_the_next_failure_is_told() {
+    let mut it = Watched::new();
+    let settings = Settings {
+        destination: "s3://shop".parse().ok(),
+        ..Settings::default()
+    };
+    for fails in [true, true, false, true] {
+        let now = it.world.now;
+        let mut schedule = backup_schedule::configured(None, &settings, now).unwrap();
+        if fails {
+            schedule.fail(now, "no", now);
+            it.edit(|it, _, now| failed(it, OperationKind::Backup, "volume db", "no", now));
+        }
+        it.world
+            .ok(backup_schedule::command(&it.world.state, Some(schedule)));
+        it.run(100);
+    }
+    assert_eq!(it.seconds(), [3, 210, 303]);
+    assert_eq!(it.told()[2], "backup-failed volume db ended");
+}
+
+#[test]
+fn the_record_has_no_new_field_while_an_older_manager_runs() {
+    let mut it = Watched::new();
+    std::sync::Arc::make_mut(it.world.state.cluster.as_mut().unwrap()).schema = 2;
+    for state in [NodeState::Down, NodeState::Ready] {
+        it.world.node_is(2, state);
+        it.run(5);
+    }
+    let incident = &it.notifier().incidents[0];
+    assert_eq!((incident.end_due_at, incident.recoveries), (None, 0));
+}
+
+#[test]
+fn pings_stay_when_notifications_end() {
+    let mut it = Watched::new();
+    let ping = Some(NotifierPing {
+        url: Content(b"https://example.com".to_vec()),
+        error: String::new(),
+    });
+    it.fail_move("volume a");
+    it.edit(|it, _, _| it.ping.clone_from(&ping));
+    it.edit(|it, _, now| set_url(it, "", now));
+    it.fail_move("volume b");
+    assert_eq!((&it.notifier().ping, it.notifier().waiting()), (&ping, 0));
+    it.edit(|it, _, _| it.ping = None);
+    assert_eq!(it.world.state.notifier(), None);
 }
 
 #[test]
@@ -163,14 +303,14 @@ fn attempts_are_bounded_even_if_each_leader_dies() {
     for answer in [Some(Err("HTTP 500".to_owned())), None] {
         let mut it = Watched::new();
         it.answer = answer;
-        it.fail_backup("cluster");
+        it.fail_move("cluster");
         it.run(8000);
         let expected = [3, 13, 33, 73, 153, 313, 633, 1233, 1833, 2433, 3033, 3633];
         assert_eq!(it.seconds(), expected);
         assert_eq!(it.notifier().lost, 1);
 
         it.answer = Some(Ok(()));
-        it.fail_backup("volume db");
+        it.fail_move("volume db");
         it.run(10);
         assert_eq!(it.posted[12].1.lost, 1);
         assert_eq!((it.notifier().lost, &*it.notifier().error), (0, ""));
@@ -181,7 +321,7 @@ fn attempts_are_bounded_even_if_each_leader_dies() {
 fn many_failures_share_few_messages_and_none_is_missing() {
     let mut it = Watched::new();
     for number in 0..100 {
-        it.fail_backup(&format!("volume v{number}"));
+        it.fail_move(&format!("volume v{number}"));
         it.run(10);
     }
     it.run(300);
@@ -194,7 +334,7 @@ fn many_failures_share_few_messages_and_none_is_missing() {
 fn the_record_is_bounded_and_counts_what_does_not_fit() {
     let mut it = Watched::new();
     for number in 0..MAX_INCIDENTS + 5 {
-        it.fail_backup(&format!("volume v{number}"));
+        it.fail_move(&format!("volume v{number}"));
     }
     it.run(60);
     let (_, message) = &it.posted[0];
@@ -206,7 +346,7 @@ fn the_record_is_bounded_and_counts_what_does_not_fit() {
 fn a_new_url_gets_what_waits_and_a_stale_leader_changes_nothing() {
     let mut it = Watched::new();
     it.answer = Some(Err("HTTP 404".to_owned()));
-    it.fail_backup("cluster");
+    it.fail_move("cluster");
     it.run(100);
     let stale = Box::new(it.notifier().clone());
     assert_eq!(stale.error, "HTTP 404");
@@ -223,7 +363,7 @@ fn a_new_url_gets_what_waits_and_a_stale_leader_changes_nothing() {
 
 #[test]
 fn a_failed_move_is_no_failed_backup() {
-    let mut notifier = Notifier::default();
+    let mut notifier = Watched::new().notifier().clone();
     for kind in [OperationKind::Backup, OperationKind::Move] {
         failed(&mut notifier, kind, "volume data", "no space", Timestamp(1));
     }

@@ -5,7 +5,7 @@
 //! | what stays | why |
 //! |---|---|
 //! | jobs and migrations | any change would run them again. One that has yet to start, or to be tried again, is removed. |
-//! | volumes and networks | a rollback loses no data |
+//! | volumes, their marks for backups, and networks | a rollback loses no data |
 //! | registry credentials and certificates | the earlier ones may have expired |
 //! | the number of tasks that autoscaling chose | the load has not changed |
 //! | whether a user has paused a job | an incident often begins with that |
@@ -127,7 +127,8 @@ pub fn rollback(state: &State, target: &Deployment, random: &mut Random) -> Vec<
         .iter()
         .chain(target.others.iter().filter(was_changed));
     let specs = specs.filter(|spec| !has_run(state, target, spec));
-    let specs: Vec<ServiceSpec> = specs.map(|spec| restored(state, spec)).collect();
+    let mut specs: Vec<ServiceSpec> = specs.map(|spec| restored(state, spec)).collect();
+    inherit_marks(state, target, &mut specs);
     let files = target.files.iter();
     let files = files.filter(|id| is_restored(state, target, id));
     let mut changes: Vec<StackChange> = files.cloned().map(StackChange::RestoreFile).collect();
@@ -199,9 +200,25 @@ fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
         keep_pause(&service.spec, &mut spec);
         spec.task.renew_credentials(&service.spec.task);
         spec.renew_certificates(&service.spec);
+        spec.keep_marks(&service.spec);
         continue_service(state, service, &mut spec);
     }
     spec
+}
+
+/// Keeps the mark of a volume that another service had in the deployment, for example before it was renamed.
+fn inherit_marks(state: &State, target: &Deployment, specs: &mut [ServiceSpec]) {
+    for Service { spec: later, .. } in state.services_of(&target.stack) {
+        let earlier = target.spec_of(&later.name);
+        for (source, _) in later.backup_marks() {
+            let stays = earlier.is_some_and(|it| it.can_mark(source));
+            if !stays && !specs.iter().any(|spec| spec.marks(source)) {
+                for spec in specs.iter_mut() {
+                    spec.keep_mark(later, source);
+                }
+            }
+        }
+    }
 }
 
 /// Keeps a job paused, and does not bring back a pause that has ended.

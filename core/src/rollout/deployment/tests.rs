@@ -1,5 +1,7 @@
 mod gates;
 mod history;
+mod marks;
+mod restores;
 mod traffic;
 
 use super::*;

@@ -1,4 +1,4 @@
-//! What a deployment or a rollback takes from the services that run: data, HTTPS, and changes by hand.
+//! What a deployment or a rollback takes from the services that run: data, backups, HTTPS, and changes by hand.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +39,7 @@ pub fn warnings(
             warnings.extend(new.and_then(|(_, new)| removed(direction, name, old, new)));
         }
     }
+    warnings.extend(ended_backups(direction, running, wanted));
     warnings.extend(redirects::of_stack(running, wanted));
     warnings
 }
@@ -54,6 +55,32 @@ pub fn rollback_warnings(state: &State, changes: &[StackChange]) -> Vec<String> 
         }
     }
     warnings(Direction::Back, &running, &wanted)
+}
+
+/// A warning for each volume that loses its last mark. Services that are not `wanted` may stay, or be pruned.
+fn ended_backups(
+    direction: Direction,
+    running: &[&ServiceSpec],
+    wanted: &[&ServiceSpec],
+) -> BTreeSet<String> {
+    let advice = match direction {
+        Direction::Forward => "to keep them, mount it and give it x-backup in the file",
+        Direction::Back => "the earlier version does not mount it",
+    };
+    let mut warnings = BTreeSet::new();
+    for old in running {
+        for (source, _) in old.backup_marks() {
+            let is_replaced = wanted
+                .iter()
+                .any(|it| it.name == old.name || it.can_mark(source));
+            if is_replaced && !wanted.iter().any(|it| it.marks(source)) {
+                warnings.insert(format!(
+                    "this deployment ends the scheduled backups of volume {source}: {advice}"
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 fn ended_https(direction: Direction, before: &ServiceSpec, spec: &ServiceSpec) -> Option<String> {

@@ -48,11 +48,12 @@ use crate::rules::STABLE_RUN;
 use crate::scheduler;
 use crate::state::State;
 
+pub(crate) use crate::rules::work::is_one_time;
 pub(crate) use outlook::outage;
 pub use ports::ServedPort;
 use tally::Tally;
+pub(crate) use tally::is_crashing;
 pub use tally::{JobProgress, MAX_SLOTS, Progress, SlotProgress};
-pub(crate) use tally::{is_crashing, is_one_time};
 
 /// The default of [`Goal::patience`]. A node needs less to reconnect after a change of leader.
 pub const PATIENCE: Duration = Duration::from_secs(10);

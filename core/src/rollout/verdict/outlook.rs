@@ -19,7 +19,10 @@ impl Case<'_> {
         let (state, service) = (self.state, self.tally.service);
         if let Some(hold) = state
             .tasks_of(&service.id)
-            .find_map(|task| state.hold_of(task))
+            .find_map(|task| match task.node {
+                Some(_) => state.hold_of(task),
+                None => crate::rules::work::barrier(state, task),
+            })
         {
             let (kind, subject) = (hold.kind, hold.subject());
             return format!("waits for the {kind} of {subject}; time limits begin after it");

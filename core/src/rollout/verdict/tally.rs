@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::{Aim, MAX_FAILURES};
 use crate::model::{
-    Condition, Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task,
-    TaskState, TaskStatus, Timestamp, UpdateState,
+    Failure, FailureAction, NodeState, RestartCondition, Service, ServiceMode, Task, TaskState,
+    TaskStatus, Timestamp, UpdateState,
 };
 use crate::one_off::steps::{self, Pending};
 use crate::restart_policy::is_over;
+use crate::rules::work::is_one_time;
 use crate::state::State;
 use crate::{orchestrator, scheduler};
 
@@ -76,17 +77,6 @@ impl Progress {
         let mut errors = self.slots.iter().filter_map(|slot| slot.error.as_deref());
         errors.next().or(self.nowhere.as_deref())
     }
-}
-
-/// Whether the tasks of a service are meant to end: it is a job, or another service waits for its completion.
-pub(crate) fn is_one_time(state: &State, service: &Service) -> bool {
-    let others = state.present_and_held_specs();
-    let mut awaited = others.flat_map(|other| &other.depends_on);
-    service.spec.mode.is_job()
-        || (may_end(service)
-            && awaited.any(|one| {
-                one.condition == Condition::Completed && one.service == service.spec.name
-            }))
 }
 
 /// Whether a slot of a service has failed several times in a row, and waits for its next attempt.

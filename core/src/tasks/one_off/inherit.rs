@@ -13,7 +13,7 @@ use crate::state::State;
 const MAX_NAME: usize = 63;
 
 /// The name `PARENT-SUFFIX`. If it is too long, the parent's identifier replaces the end of its name.
-pub(super) fn name(parent: &Service, suffix: &str) -> String {
+pub(crate) fn name(parent: &Service, suffix: &str) -> String {
     let whole = format!("{}-{suffix}", parent.spec.name);
     if whole.len() <= MAX_NAME {
         return whole;
@@ -24,7 +24,7 @@ pub(super) fn name(parent: &Service, suffix: &str) -> String {
 }
 
 /// The job for a command. `step` is the number of a `pre_start` step.
-pub(super) fn job(
+pub(crate) fn job(
     state: &State,
     parent: &Service,
     name: String,
@@ -44,7 +44,7 @@ pub(super) fn job(
         }
         command.apply_to(container);
         take_out_of_service(container, kind);
-        bind_all(container, parent);
+        edit_templates(container, |text| bind(text, &parent.id, &parent.spec.name));
     }
     let mut mode = ModeKind::ReplicatedJob;
     if let Some(constraint) = pin(state, parent) {
@@ -151,8 +151,10 @@ fn stack_label(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     label.map(|(key, it)| (key.clone(), it.clone())).collect()
 }
 
-fn bind_all(container: &mut ContainerSpec, parent: &Service) {
-    let replace = |text: &mut String| *text = bind(text, &parent.id, &parent.spec.name);
+/// Changes every text of a container that may have placeholders.
+pub(crate) fn edit_templates(container: &mut ContainerSpec, edit: impl Fn(&str) -> String) {
+    let replace = |text: &mut String| *text = edit(text);
+    container.settings.hostname.iter_mut().for_each(replace);
     container.env.iter_mut().for_each(replace);
     for mount in &mut container.mounts {
         replace(&mut mount.source);
@@ -164,21 +166,30 @@ fn bind_all(container: &mut ContainerSpec, parent: &Service) {
 /// Replaces the placeholders for a service's identifier and name. With the job's own values, a volume such as
 /// `{{.Service.Name}}-data` would be a new, empty one.
 pub(super) fn bind(text: &str, id: &ServiceId, name: &str) -> String {
+    fill(text, |placeholder| match placeholder {
+        Placeholder::ServiceId => Some(id.to_string()),
+        Placeholder::ServiceName => Some(name.to_owned()),
+        _ => None,
+    })
+}
+
+/// As [`bind`], and also replaces the slot.
+pub(crate) fn bind_slot(text: &str, service: &Service, slot: u64) -> String {
+    let text = bind(text, &service.id, &service.spec.name);
+    fill(&text, |it| {
+        (it == Placeholder::TaskSlot).then(|| slot.to_string())
+    })
+}
+
+fn fill(text: &str, value: impl Fn(Placeholder) -> Option<String>) -> String {
     let parts = template(text).unwrap_or_default();
-    let is_of_service = |part: &Part<'_>| {
-        matches!(
-            part,
-            Part::Placeholder(Placeholder::ServiceId | Placeholder::ServiceName)
-        )
-    };
-    if !parts.iter().any(is_of_service) {
+    let has_value = |part: &Part<'_>| matches!(part, Part::Placeholder(it) if value(*it).is_some());
+    if !parts.iter().any(has_value) {
         return text.to_owned();
     }
     let parts = parts.into_iter().map(|part| match part {
         Part::Text(text) => text.replace('{', r#"{{"{"}}"#),
-        Part::Placeholder(Placeholder::ServiceId) => id.to_string(),
-        Part::Placeholder(Placeholder::ServiceName) => name.to_owned(),
-        Part::Placeholder(other) => format!("{{{{{}}}}}", other.name()),
+        Part::Placeholder(it) => value(it).unwrap_or_else(|| format!("{{{{{}}}}}", it.name())),
     });
     parts.collect()
 }

@@ -36,19 +36,20 @@
 //! | the client's manager stops | no effect | the same |
 //! | the node's daemon restarts | no effect | the new daemon stops the container |
 //! | the leader changes, or there is none | the next leader continues | the command continues |
-//! | the node is lost or drained, or a volume is held | the step is stopped, and starts again | the task is stopped for good |
+//! | the node is lost or drained | the step is stopped, and starts again | the task is stopped for good, and the client fails |
+//! | an operation on its volume can wait no longer | the step fails | the same |
 //! | no node can run the task | the deployment fails, and the step is withdrawn | the job is removed after [`PLACE_WITHIN`] |
 //! | a rollback or another version comes | a running step may finish; the new steps wait for it | no effect |
 //! | a user removes the job | a step that is still needed starts again | the task is stopped |
 
-mod inherit;
+pub(crate) mod inherit;
 mod run;
 pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
 
 use crate::command::Command;
-use crate::model::{Service, Timestamp};
+use crate::model::{OperationPhase, Service, Timestamp};
 use crate::state::State;
 
 pub use run::{NoRun, PLACE_WITHIN, Streams, run};
@@ -58,6 +59,7 @@ pub(crate) fn clean_up(state: &State, job: &Service, now: Timestamp) -> Option<C
     let one_off = job.spec.one_off.as_ref()?;
     let is_over = match state.service(&one_off.parent).filter(|it| !it.removing) {
         None => true,
+        Some(_) if job.spec.task.is_loader() => is_load_over(state, job),
         Some(parent) if one_off.step.is_some() => {
             steps::kept_until(state, parent, job).is_some_and(|end| end <= now)
         }
@@ -77,4 +79,10 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
             None => run::kept_until(state, job),
         }
     })
+}
+
+/// Whether the operation of a loader's job no longer needs it.
+fn is_load_over(state: &State, job: &Service) -> bool {
+    let mut operations = state.operations();
+    !operations.any(|it| it.id.as_str() == job.id.as_str() && it.phase < OperationPhase::Installing)
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use super::filter::meets_constraints;
-use crate::model::{Availability, NodeState, Operation, Task};
+use crate::model::{Availability, Node, NodeState, NoticeKind, Operation, Task, TaskState};
 use crate::rules::volume::may_run_on;
+use crate::rules::work::is_work;
 use crate::state::State;
 
 /// Why a task must leave its node, whose host name some reasons contain.
@@ -48,9 +49,12 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
     let name = &node.description.hostname;
     if node.status.state == NodeState::Down {
         Some(Displacement::Down(name))
+    } else if task.interruption.is_some() {
+        // Its node stops it. A replacement would repeat the work, whatever the restart policy says.
+        None
     } else if let Some(operation) = state.hold_of(task) {
         Some(Displacement::Held(operation))
-    } else if node.spec.availability == Availability::Drain {
+    } else if node.spec.availability == Availability::Drain && !may_finish(state, node, task) {
         Some(Displacement::Drained(name))
     } else if !meets_constraints(node, &task.spec) {
         Some(Displacement::Constraint(name))
@@ -59,6 +63,14 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
     } else {
         task.moving.then_some(Displacement::Rebalance)
     }
+}
+
+/// Work with a volume continues on a terminating host, until the move of that volume can wait no longer.
+fn may_finish(state: &State, node: &Node, task: &Task) -> bool {
+    node.noticed() == Some(NoticeKind::Termination)
+        && task.desired == TaskState::Running
+        && is_work(state, task)
+        && crate::volumes::at_stake(state, node).any(|it| task.volumes().contains(&it.name))
 }
 
 /// Whether a live task must be replaced because of its node.

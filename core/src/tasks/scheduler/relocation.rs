@@ -1,15 +1,15 @@
 //! What operations on volumes mean for placement.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::filter::{self, Refusal};
-use crate::model::{Node, NodeState, OperationPhase, Task};
-use crate::rules::placement;
+use crate::model::{Node, NodeState, OperationPhase, Service, Task};
+use crate::rules::{placement, work};
 use crate::state::State;
 
 /// Why a task is not placed; `None` if none of its volumes is held.
 pub(super) fn held(state: &State, task: &Task) -> Option<String> {
-    let operation = state.hold_of(task)?;
+    let operation = work::barrier(state, task)?;
     let (kind, subject) = (operation.kind, operation.subject());
     let target = operation.target.as_ref().and_then(|id| state.node(id));
     let is_awaited = operation.phase == OperationPhase::Installing;
@@ -33,22 +33,34 @@ pub(crate) fn could_take(
 ) -> Result<(), (String, Refusal)> {
     let uses = |names: Vec<String>| names.iter().any(|name| volumes.contains(name));
     let mut load = state.load(&node.id).into_owned();
-    for service in state.services().filter(|service| !service.removing) {
+    // Steps and runs have the constraints of their parent, or of an earlier version that no longer matters.
+    let lasts = |service: &&Service| !service.removing && service.spec.one_off.is_none();
+    for service in state.services().filter(lasts) {
         let of_service = |refusal: Refusal| (service.spec.name.clone(), refusal);
         if uses(service.shared_volumes()) {
             filter::refuses(node, &service.spec.task).map_err(of_service)?;
         }
-        // A slot may have a task and its replacement, of which one will run.
-        let mut slots = BTreeSet::new();
-        for task in state.tasks_of(&service.id) {
-            let will_run = task.is_member() && task.is_live() && uses(task.volumes());
-            if will_run && slots.insert(task.slot) {
-                filter::lasting(node, task).map_err(of_service)?;
-                let fits = placement::fits(node, &load, load.of_service(&service.id), task);
-                fits.map_err(|obstacle| of_service(obstacle.into()))?;
-                load.add(task);
-            }
+        for task in successors(state, service).filter(|task| uses(task.volumes())) {
+            filter::lasting(node, &task).map_err(of_service)?;
+            let fits = placement::fits(node, &load, load.of_service(&service.id), &task);
+            fits.map_err(|obstacle| of_service(obstacle.into()))?;
+            load.add(&task);
         }
     }
     Ok(())
+}
+
+/// The task that each slot gets after a stop. It has the current version, unless the update stands still before that slot.
+fn successors(state: &State, service: &Service) -> impl Iterator<Item = Task> {
+    let tasks = state.tasks_of(&service.id);
+    let mut tasks: Vec<&Task> = tasks.filter(|it| it.is_member() && it.is_live()).collect();
+    tasks.sort_by_key(|task| task.spec_version);
+    let newest: BTreeMap<u32, &Task> = tasks.into_iter().map(|it| (it.slot, it)).collect();
+    newest.into_values().cloned().map(|mut task| {
+        if !service.is_held() {
+            task.spec = service.spec.task.clone();
+            task.ports.clone_from(&service.spec.ports);
+        }
+        task
+    })
 }

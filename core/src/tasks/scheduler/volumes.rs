@@ -94,6 +94,17 @@ fn reported<'a>(
             volume: name.to_owned(),
         }));
     };
+    if let Some(newer) = state
+        .volume(name)
+        .and_then(|it| volumes::newer_host(state, it))
+    {
+        let older = home.hostname;
+        return Err(format!(
+            "volume {name} may be outdated on {older}, because tasks have used it on {newer} since the cluster's \
+             backup: run `swarmlet volume use {name} {newer}`; if that copy is lost, {}",
+            volumes::remedy(state, name, None)
+        ));
+    }
     let is_doubted = |volume: &Volume| volume.identity.as_deref() == Some(Volume::LOST);
     let what = match state.volume(name).map(|it| volumes::presence(state, it)) {
         Some(Presence::Missing) => "no longer exists",
@@ -107,18 +118,20 @@ fn reported<'a>(
         }
     };
     Err(format!(
-        "volume {name} {what} on {}: restore it with `swarmlet volume restore {name} FILE`{}",
+        "volume {name} {what} on {}: {}",
         home.hostname,
-        alternatives(state, name)
+        advice(state, name, None)
     ))
 }
 
-/// The end of an advice. What loses data comes last, and says so.
-fn alternatives(state: &State, name: &str) -> String {
-    format!(
-        "{}; to start empty instead, run `swarmlet volume rm {name}`",
-        volumes::other_copies(state, name)
-    )
+/// All that a user can do. What loses data comes last, and says so.
+fn advice(state: &State, name: &str, other: Option<&str>) -> String {
+    let remedy = volumes::remedy(state, name, other);
+    if volumes::unfenced(state, name).is_some() {
+        return remedy;
+    }
+    let copies = volumes::other_copies(state, name);
+    format!("{remedy}{copies}; to start empty instead, run `swarmlet volume rm {name}`")
 }
 
 impl Home<'_> {
@@ -130,27 +143,24 @@ impl Home<'_> {
             volume,
         } = self;
         let place = format!("volume {volume} is on {hostname}");
-        let alternatives = alternatives(state, volume);
+        let lost =
+            |what: &str, other| format!("{place}, which {what}: {}", advice(state, volume, other));
         let Some(node) = state.node(node) else {
             let again = state
                 .nodes()
                 .find(|node| node.description.hostname == *hostname);
-            let advice = match again.map(|node| state.node_volumes(&node.id)) {
-                None => "was removed from the cluster: join that host again".to_owned(),
-                Some(None) => "has joined again, and has not reported its volumes yet: wait, or upgrade it if it runs \
-                               swarmlet 0.1"
-                    .to_owned(),
-                Some(Some(_)) => format!(
-                    "has joined again without it: restore it with `swarmlet volume restore {volume} FILE`"
+            return match again.map(|node| state.node_volumes(&node.id)) {
+                None => lost("was removed from the cluster", Some("join that host again")),
+                Some(None) => lost(
+                    "has joined again, and has not reported its volumes yet",
+                    Some("wait, or upgrade it if it runs swarmlet 0.1"),
                 ),
+                Some(Some(_)) => lost("has joined again without it", None),
             };
-            return format!("{place}, which {advice}{alternatives}");
         };
         match (node.status.state, node.spec.availability) {
             (NodeState::Down, _) => {
-                format!(
-                    "{place}, which is down: wait until it is back or has joined again{alternatives}"
-                )
+                lost("is down", Some("wait until it is back or has joined again"))
             }
             (NodeState::Unknown, _) => format!("{place}, which is unreachable: wait for it"),
             (NodeState::Ready, Availability::Active) => {

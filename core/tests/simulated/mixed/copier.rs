@@ -11,9 +11,13 @@ use swarmlet_core::model::{
     GoodBackup, Location, Operation, OperationAction as Action, OperationId,
     OperationPhase as Phase, Timestamp,
 };
+use swarmlet_core::operations::loader::{self, Loader};
 use swarmlet_core::operations::{self, Errand, LEASE, Plan};
 
 use crate::simulation::Simulation;
+
+/// Some work of the scenarios takes longer, and some does not.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Copier {
@@ -21,6 +25,10 @@ pub(super) struct Copier {
     driven: BTreeMap<OperationId, Duration>,
     /// The same time for scheduled backups.
     scheduled: Duration,
+    /// The restores of dumps that have not loaded yet. The loader is taken when its job is created.
+    dumps: BTreeMap<OperationId, Option<Loader>>,
+    /// When each operation began to wait for work.
+    barred: BTreeMap<OperationId, Timestamp>,
     /// The volumes that the running attempt has tried, and their backups unless they were refused.
     attempt: BTreeMap<String, Option<OperationId>>,
     /// The volumes of each set at the destination.
@@ -43,6 +51,34 @@ impl Copier {
         Ok(id)
     }
 
+    pub(super) fn restore_dump(
+        &mut self,
+        simulation: &mut Simulation,
+        volume: &str,
+        takes: Duration,
+    ) -> Result<()> {
+        let loader = Loader::of(&simulation.state, volume, None)?;
+        let plan = operations::plan_restore(&simulation.state, volume, None)?;
+        let id = self.begin(simulation, plan, takes)?;
+        self.dumps.insert(id, Some(loader));
+        Ok(())
+    }
+
+    /// The next step of a loader. After a failure, only the leader removes it.
+    fn load(&mut self, simulation: &mut Simulation, operation: &Operation) -> Result<()> {
+        let (id, now) = (loader::job_id(&operation.id), simulation.time());
+        if let Some(loader) = self.dumps.get_mut(&operation.id).and_then(Option::take) {
+            let spec = Box::new(loader.job(&simulation.state, operation)?);
+            simulation.user(Command::CreateService { id, spec })?;
+        } else if let Some(task) = loader::running(&simulation.state, &operation.id, now)?
+            && now.since(task.status.at) >= self.driven[&operation.id]
+        {
+            simulation.user(Command::RemoveService { id })?;
+            self.dumps.remove(&operation.id);
+        }
+        Ok(())
+    }
+
     pub(super) fn schedule(
         &mut self,
         simulation: &mut Simulation,
@@ -52,7 +88,7 @@ impl Copier {
         let settings = Settings {
             destination: Some(Location::Path("/backups".to_owned())),
             interval: Some(interval),
-            keep: None,
+            ..Settings::default()
         };
         let (now, state) = (simulation.time(), &simulation.state);
         let schedule = backup_schedule::configured(state.backup_schedule(), &settings, now)?;
@@ -63,11 +99,26 @@ impl Copier {
 
     pub(super) fn tick(&mut self, simulation: &mut Simulation) {
         self.follow_leader(simulation);
+        let is_loading =
+            |it: &&Operation| it.phase == Phase::Stopped && self.dumps.contains_key(&it.id);
+        for operation in Vec::from_iter(simulation.state.operations().filter(is_loading).cloned()) {
+            if self.load(simulation, &operation).is_err() {
+                drop(simulation.user(Command::StepOperation(operation.step(Action::Abort))));
+            }
+        }
         let (now, state) = (simulation.time(), &simulation.state);
         let mut steps = Vec::new();
         for operation in state.operations() {
             let takes = self.driven.get(&operation.id);
-            let action = takes.and_then(|&takes| drive(simulation, operation, takes, now));
+            let may_hold = operation.bars_work && {
+                let since = *self.barred.entry(operation.id.clone()).or_insert(now);
+                let work = operations::awaited_work(state, operation, since, MAX_WAIT);
+                work.is_none_or(|work| now >= work.until)
+            };
+            let action = takes.and_then(|&takes| match operation.phase {
+                Phase::Preparing if may_hold => Some(Action::Hold),
+                _ => drive(simulation, operation, takes, now),
+            });
             steps.extend(action.map(|action| operation.step(action)));
         }
         let errands = operations::errands(state);
@@ -91,6 +142,7 @@ impl Copier {
         if self.elections != simulation.elections {
             self.elections = simulation.elections;
             self.driven.clear();
+            self.dumps.clear();
             self.attempt.clear();
         }
     }
@@ -162,10 +214,14 @@ fn drive(
 ) -> Option<Action> {
     let peer = operation.target.as_ref().or(operation.source.as_ref())?;
     let has_copied = |time| simulation.is_connected(peer) && now.since(operation.since) >= time;
+    let has_loader = simulation
+        .state
+        .service(&loader::job_id(&operation.id))
+        .is_some();
     match operation.phase {
-        Phase::Preparing if has_copied(takes / 4) => Some(Action::Hold),
+        Phase::Preparing if has_copied(takes / 4) && !operation.bars_work => Some(Action::BarWork),
         Phase::Stopped if has_copied(takes) && operation.target.is_none() => Some(Action::Succeed),
-        Phase::Stopped if has_copied(takes) => Some(Action::Install),
+        Phase::Stopped if has_copied(takes) && !has_loader => Some(Action::Install),
         Phase::Installing | Phase::Succeeded | Phase::Failed => None,
         _ => (now.since(operation.renewed_at) >= LEASE / 3).then_some(Action::Renew),
     }

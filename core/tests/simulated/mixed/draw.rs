@@ -23,7 +23,9 @@ const INCIDENTS: [(usize, Incident); 19] = [
         it.say_one(&["backups-every 60s 2s|10s", "file db backup=data"])
     }),
     (3, |it| it.say("move data|data|files NODE 1s|5s|15s")),
-    (1, |it| it.say("restore data|files 1s|5s")),
+    (3, |it| {
+        it.say("restore|restore-dump|restore-dump data|data|files 1s|5s|15s")
+    }),
     (2, Draw::repin),
     (2, Draw::reroute),
     (1, |it| it.say("scale cron 0|0|1")),

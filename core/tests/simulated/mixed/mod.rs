@@ -1,7 +1,7 @@
 //! All features meet each other, and faults, in one cluster.
 //!
 //! ```text
-//! seed ─▶ draw ─▶ scenario (text) ─▶ play ─▶ promises, after each tick ─▶ breach ─▶ known? ─no─▶ shrink, and fail
+//! seed ─▶ draw ─▶ scenario (text) ─▶ play ─▶ promises, after each tick ─▶ breach ─▶ shrink, and fail
 //!                                      └─▶ faults stop ─▶ everything ends ─▶ a sound deployment succeeds
 //! ```
 //!
@@ -12,17 +12,14 @@
 //! |---|---|
 //! | a feature or a fault | its line in `play/mod.rs`, its chance in `draw.rs`, and its row in `pairs.rs` |
 //! | an invariant | a `Watch` in `promises/` |
-//! | the fix of a known fault | remove it from `known.rs`, and the condition that names it |
 //!
 //! | variable | effect |
 //! |---|---|
 //! | `SEED`, `MIXED_RUNS` | other scenarios, and their number |
 //! | `SCENARIO=FILE` | plays this scenario, and prints what happens |
-//! | `SHOW_KNOWN=1` | prints a short scenario for each known fault |
 
 mod copier;
 mod draw;
-mod known;
 mod pairs;
 mod play;
 mod promises;
@@ -38,7 +35,6 @@ use std::ops::Range;
 use swarmlet_core::random::Random;
 
 use crate::seed::seed;
-use known::Known;
 use pairs::Pairs;
 use play::{Trace, play};
 use promises::Breach;
@@ -48,7 +44,7 @@ use shrink::shrink;
 const RUNS: u64 = 40;
 const SLOW_RUNS: u64 = 200;
 
-/// The fixed seed goes on until all pairs have met and all known faults are found, but no further than this.
+/// The fixed seed goes on until all pairs have met, but no further than this.
 const MOST_RUNS: u64 = 500;
 
 /// The further scenarios that it needed last time. They come first, which only saves time. The test prints a new list.
@@ -62,7 +58,7 @@ fn features_and_faults_meet_and_the_promises_hold() {
         return;
     }
     let mut search = Search::run(0..runs(RUNS));
-    // Other seeds may miss a rare fault or pair by chance.
+    // Other seeds may miss a rare pair by chance.
     let missing = (search.seed == 1).then(|| search.complete());
     search.report();
     assert_eq!(missing.unwrap_or_default(), [""; 0]);
@@ -83,8 +79,8 @@ struct Search {
     seed: u64,
     played: BTreeSet<u64>,
     pairs: Pairs,
-    /// By [`Breach::kind`].
-    found: BTreeMap<(&'static str, Option<Known>), Found>,
+    /// By promise.
+    found: BTreeMap<&'static str, Found>,
 }
 
 struct Found {
@@ -109,10 +105,10 @@ impl Search {
         }
     }
 
-    /// Prints what has met and what was found. Fails for a breach that is not known.
+    /// Prints what has met, and fails for any breach.
     fn report(&self) {
         let (seed, count) = (self.seed, self.played.len());
-        let mut text = format!("\n{count} scenarios of SEED={seed}\n{}", self.pairs);
+        let text = format!("\n{count} scenarios of SEED={seed}\n{}", self.pairs);
         let mut failures = String::new();
         for Found {
             runs,
@@ -120,19 +116,8 @@ impl Search {
             scenario,
         } in self.found.values()
         {
-            let Some(known) = breach.known else {
-                write!(
-                    failures,
-                    "\n# In {runs} scenarios:\n{}",
-                    explain(scenario, breach)
-                )
-                .unwrap();
-                continue;
-            };
-            writeln!(text, "expected failure in {runs} scenarios: {known:?}").unwrap();
-            if std::env::var_os("SHOW_KNOWN").is_some() {
-                writeln!(text, "{}", explain(scenario, breach)).unwrap();
-            }
+            let short = explain(scenario, breach);
+            write!(failures, "\n# In {runs} scenarios:\n{short}").unwrap();
         }
         show(&text);
         assert!(
@@ -145,7 +130,7 @@ impl Search {
         let played = play(scenario, Trace::Off);
         self.pairs.add(&played.met);
         for breach in played.breaches {
-            let found = self.found.entry(breach.kind()).or_insert_with(|| Found {
+            let found = self.found.entry(breach.promise).or_insert_with(|| Found {
                 runs: 0,
                 breach,
                 scenario: scenario.to_owned(),
@@ -173,18 +158,10 @@ impl Search {
 
     /// What random scenarios have yet to show.
     fn missing(&self) -> Vec<String> {
-        let is_sought =
-            |known: &&Known| self.found.keys().all(|(_, found)| *found != Some(**known));
         let pairs = self.pairs.missing().into_iter();
         let pairs = pairs.map(|(one, other)| format!("{one} and {other} have never met"));
-        pairs
-            .chain(Known::ALL.iter().filter(is_sought).map(gone))
-            .collect()
+        pairs.collect()
     }
-}
-
-fn gone(known: &Known) -> String {
-    format!("{known:?} is no longer found: if it is fixed, remove it from known.rs")
 }
 
 /// The harness hides `eprintln!` of a test that passes.
@@ -196,7 +173,7 @@ fn show(text: &str) {
 fn explain(scenario: &str, breach: &Breach) -> String {
     let find = |scenario: &str| {
         let mut breaches = play(scenario, Trace::Off).breaches.into_iter();
-        breaches.find(|other| other.kind() == breach.kind())
+        breaches.find(|other| other.promise == breach.promise)
     };
     let short = shrink(scenario, |scenario| find(scenario).is_some());
     let Breach { promise, text, .. } = find(&short).expect("a scenario always plays the same");

@@ -9,12 +9,12 @@ use swarmlet_core::model::{
     Availability, DeploymentState, OperationKind, Service, Task, UpdateState,
 };
 
-use super::promises::step_of;
+use super::promises::{is_loader, step_of};
 use crate::simulation::Simulation;
 
 type IsAtWork = fn(&Simulation) -> bool;
 
-const FEATURES: [(&str, IsAtWork); 12] = [
+const FEATURES: [(&str, IsAtWork); 13] = [
     ("depends", |it| {
         service(it, |one| {
             one.gate.is_some() || (one.waiting && !one.spec.depends_on.is_empty())
@@ -37,6 +37,7 @@ const FEATURES: [(&str, IsAtWork); 12] = [
     ("run", |it| task(it, |one| one.spec.needs_client())),
     ("backup", |it| operation(it, OperationKind::Backup)),
     ("move", |it| operation(it, OperationKind::Move)),
+    ("loader", |it| task(it, is_loader)),
     ("drain", |it| {
         let node = |task: &Task| it.state.node(task.node.as_ref()?);
         task(it, |one| {

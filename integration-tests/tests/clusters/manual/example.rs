@@ -10,24 +10,24 @@
 
 /// One thing that the reader does.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Write { name: String, text: String },
     Type(Command),
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Command {
+pub(crate) struct Command {
     /// Empty for the reader's computer.
-    pub(super) host: String,
-    pub(super) line: String,
+    pub(crate) host: String,
+    pub(crate) line: String,
     /// What the page shows of the output.
-    pub(super) shown: Vec<String>,
+    pub(crate) shown: Vec<String>,
 }
 
 impl Command {
     /// The first line that the page shows and the output lacks. Widths of columns do not count. Neither does the order,
     /// because a terminal mixes stdout and stderr.
-    pub(super) fn missing_in(&self, output: &str) -> Option<&str> {
+    pub(crate) fn missing_in(&self, output: &str) -> Option<&str> {
         let mut shown = self.shown.iter().map(String::as_str);
         shown.find(|shown| {
             let pattern = single_spaced(shown);
@@ -51,12 +51,12 @@ fn matches(pattern: &str, line: &str) -> bool {
     })
 }
 
-pub(super) fn before_first_section(page: &str) -> &str {
+pub(crate) fn before_first_section(page: &str) -> &str {
     page.split("\n## ").next().unwrap_or(page)
 }
 
 /// The text of a section up to its first subsection. The heading must have no punctuation other than dashes.
-pub(super) fn start_of_section<'a>(page: &'a str, anchor: &str) -> Option<&'a str> {
+pub(crate) fn start_of_section<'a>(page: &'a str, anchor: &str) -> Option<&'a str> {
     let mut sections = page.split("\n## ").skip(1);
     let section = sections.find(|section| {
         let heading = section.lines().next().unwrap_or_default();
@@ -65,7 +65,7 @@ pub(super) fn start_of_section<'a>(page: &'a str, anchor: &str) -> Option<&'a st
     section.split("\n### ").next()
 }
 
-pub(super) fn steps(text: &str) -> Vec<Step> {
+pub(crate) fn steps(text: &str) -> Vec<Step> {
     let blocks = text.split("\n```").skip(1).step_by(2);
     blocks.flat_map(steps_of_block).collect()
 }

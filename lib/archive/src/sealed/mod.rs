@@ -23,6 +23,7 @@
 //! For age, a cut within the last chunk looks like a changed byte. The padding tells them apart: it gives each complete
 //! backup a length with a known remainder. This only selects the message, since both are refused.
 
+mod blob;
 mod key;
 mod read;
 #[cfg(test)]
@@ -35,6 +36,7 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
+pub use blob::write_blob;
 pub use key::{InvalidKey, Key};
 pub use read::Reader;
 pub use write::{Summary, Writer};
@@ -100,7 +102,9 @@ pub enum Error {
     #[error("this is not a swarmlet backup: check the name of the file")]
     NotABackup,
     /// The backup was encrypted for another key.
-    #[error("the key does not open this backup: use the backup key of the cluster that wrote it")]
+    #[error(
+        "the key does not open this backup: use the newest backup key of the cluster that wrote it"
+    )]
     WrongKey,
     /// The backup has this version of the format.
     #[error(

@@ -1,7 +1,6 @@
 //! Reads a backup, and finds the reason if that fails.
 
 use std::io::{self, BufReader, Chain, Read};
-use std::iter;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use age::DecryptError;
@@ -79,7 +78,7 @@ fn decrypt<R: Read>(mut input: Watched<R>, key: &Key) -> Result<Plain<R>, Error>
         seen.in_payload = true;
         seen.bytes = 0;
     }
-    let keys = iter::once(&key.0 as &dyn age::Identity);
+    let keys = key.0.iter().map(|it| it as &dyn age::Identity);
     decryptor.decrypt(keys).map_err(|error| match error {
         DecryptError::NoMatchingKeys => Error::WrongKey,
         _ => Error::Altered,

@@ -111,7 +111,7 @@ fn other_keys_files_and_versions_have_their_reasons() {
         refusal(&key, b"PGDMP and much more than the start of age"),
         "NotABackup"
     );
-    let foreign = age::encrypt(&key.0.to_public(), b"a letter of some length").unwrap();
+    let foreign = age::encrypt(&key.0[0].to_public(), b"a letter of some length").unwrap();
     assert_eq!(refusal(&key, &foreign), "NotABackup");
     let newer = Writer::with_format(Vec::new(), &key, FORMAT + 1, b"no JSON").unwrap();
     assert_eq!(refusal(&key, &newer.finish().unwrap().0), "Newer(2)");
@@ -141,7 +141,7 @@ fn plain_age_and_zstd_yield_the_content() {
     writer.write_all(&[b'x'; 1_000_000]).unwrap();
     let (backup, summary) = writer.finish().unwrap();
     assert!(backup.len() < 2000, "{}", backup.len());
-    let plain = age::decrypt(&key.0, &backup).unwrap();
+    let plain = age::decrypt(&key.0[0], &backup).unwrap();
     assert!(zstd::decode_all(&plain[..]).unwrap() == [b'x'; 1_000_000]);
 
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -159,5 +159,28 @@ fn a_key_is_text_and_never_printed() {
     assert_eq!(format!("{key:?}"), format!("Key({})", key.public()));
     for wrong in ["", &text[..70], &key.public(), &file.repeat(2)] {
         assert_eq!(wrong.parse::<Key>().unwrap_err(), InvalidKey);
+    }
+}
+
+#[test]
+fn a_key_opens_the_backups_of_its_predecessors_and_of_no_successor() {
+    let first = Key::generate();
+    let second = Key::generate().succeeding(&first);
+    let text = Key::generate().succeeding(&second).to_text();
+    let keys = [first, second, text.parse().unwrap()];
+    for (written, writer) in keys.iter().enumerate() {
+        let backup = seal(writer, b"rows");
+        for (read, reader) in keys.iter().enumerate() {
+            assert_eq!(open(reader, &backup[..]).is_ok(), read >= written);
+            assert_eq!(reader.opens(writer), read >= written);
+            let newer = &keys[read.max(written)];
+            assert_eq!(reader.succeeding(writer).to_text(), newer.to_text());
+        }
+    }
+    let lengths = [0, 148, 149, 4096].map(|bytes| keys[2].shortened(bytes).to_text().len());
+    assert_eq!(lengths, [74, 74, 149, 224]);
+    assert_eq!(keys[2].shortened(149).succeeding(&keys[1]).to_text(), text);
+    for cut in [75, 100] {
+        assert_eq!(text[..cut].parse::<Key>().unwrap_err(), InvalidKey);
     }
 }

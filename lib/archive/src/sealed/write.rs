@@ -41,7 +41,7 @@ impl<W: Write> Writer<W> {
         if frame.len() > MAX_HEADER_BYTES {
             return Err(io::Error::other("the labels of the backup exceed 1 MiB"));
         }
-        let recipient = key.0.to_public();
+        let recipient = key.0[0].to_public();
         let recipients = iter::once(&recipient as &dyn age::Recipient);
         let encryptor = age::Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
         let output = Counted::new(Hashed(output, Context::new(&SHA256)));

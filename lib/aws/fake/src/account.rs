@@ -29,6 +29,10 @@ pub struct Account {
     pub parameters: BTreeMap<String, String>,
     /// The KMS key of each parameter of the type `SecureString`.
     pub kms_keys: BTreeMap<String, String>,
+    /// The parameters of the advanced tier, which is the default of this account.
+    pub advanced: BTreeSet<String>,
+    /// When a call last wrote each parameter, in seconds since 1970. Those that a test has inserted are old.
+    pub(crate) written_s: BTreeMap<String, i64>,
     /// So many reads of a parameter find none, as if all came before its creation.
     pub early_reads: u32,
     /// The commands of SSM. A test carries them out.

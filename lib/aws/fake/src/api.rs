@@ -145,7 +145,10 @@ impl Account {
     /// Only the role `host` has the policy for restores. Every role may use the default key of SSM.
     fn check_kms(&self, action: &str, caller: &str, input: &Value) -> Result<(), &'static str> {
         let (key, needed) = match action {
-            "PutParameter" => (input["KeyId"].as_str(), "kms:Encrypt"),
+            "PutParameter" if input["Tier"] == "Standard" => {
+                (input["KeyId"].as_str(), "kms:Encrypt")
+            }
+            "PutParameter" => (input["KeyId"].as_str(), "kms:GenerateDataKey"),
             "GetParameter" => {
                 let key = input["Name"]
                     .as_str()
@@ -168,6 +171,33 @@ impl Account {
         }
     }
 
+    fn put_parameter(
+        &mut self,
+        name: &str,
+        value: &str,
+        input: &Value,
+    ) -> Result<Value, &'static str> {
+        if self.parameters.contains_key(name) && input["Overwrite"] != true {
+            return Err("ParameterAlreadyExists");
+        }
+        let is_standard = input["Tier"] == "Standard";
+        let limit_bytes = if is_standard { 4096 } else { 8192 };
+        if value.len() > limit_bytes || (is_standard && self.advanced.contains(name)) {
+            return Err("ValidationException");
+        }
+        if !is_standard {
+            self.advanced.insert(name.to_owned());
+        }
+        if input["Type"] == "SecureString" {
+            let key = input["KeyId"].as_str().unwrap_or(DEFAULT_KEY);
+            self.kms_keys.insert(name.to_owned(), key.to_owned());
+        }
+        let now_s = self.now().unix_timestamp();
+        self.written_s.insert(name.to_owned(), now_s);
+        self.parameters.insert(name.to_owned(), value.to_owned());
+        Ok(json!({}))
+    }
+
     fn ssm(&mut self, action: &str, input: &Value) -> Result<Value, &'static str> {
         let text = |pointer| {
             input
@@ -186,23 +216,13 @@ impl Account {
             {
                 Ok(json!({"Parameter": {"Value": "encrypted"}}))
             }
-            "GetParameter" => Ok(
-                json!({"Parameter": {"Value": self.parameters.get(text("/Name")?).ok_or("ParameterNotFound")?}}),
-            ),
-            "PutParameter"
-                if self.parameters.contains_key(text("/Name")?) && input["Overwrite"] != true =>
-            {
-                Err("ParameterAlreadyExists")
+            "GetParameter" => {
+                let name = text("/Name")?;
+                let value = self.parameters.get(name).ok_or("ParameterNotFound")?;
+                let written_s = self.written_s.get(name).unwrap_or(&0);
+                Ok(json!({"Parameter": {"Value": value, "LastModifiedDate": written_s}}))
             }
-            "PutParameter" => {
-                if input["Type"] == "SecureString" {
-                    let key = text("/KeyId").unwrap_or(DEFAULT_KEY).to_owned();
-                    self.kms_keys.insert(text("/Name")?.to_owned(), key);
-                }
-                self.parameters
-                    .insert(text("/Name")?.to_owned(), text("/Value")?.to_owned());
-                Ok(json!({}))
-            }
+            "PutParameter" => self.put_parameter(text("/Name")?, text("/Value")?, input),
             "SendCommand" if text("/DocumentName")? != "swarmlet-deploy" => {
                 Err("AccessDeniedException")
             }

@@ -1,4 +1,7 @@
 //! Buckets of S3, addressed by path.
+//!
+//! Each one has the rules of the strictest real ones: it wants checksums as with Object Lock, the permissions for its own
+//! KMS key, and parts of one size as at Cloudflare R2.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +9,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use base64::prelude::*;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::Shared;
@@ -20,6 +24,7 @@ const MIN_PART_BYTES: usize = 5 << 20;
 
 const MARK: &str = "x-amz-meta-upload";
 
+/// An error has a status, and a code or the permission that KMS has denied.
 type Answer = Result<Response, (u16, &'static str)>;
 
 struct Call {
@@ -51,8 +56,14 @@ pub(crate) async fn call(
     };
     let mut account = account.lock().unwrap();
     let mut response = answer(&mut account, &call, &path).unwrap_or_else(|(status, code)| {
-        let text =
-            format!("<Error><Code>{code}</Code><Message>it&apos;s refused</Message></Error>");
+        let (code, message) = match code.starts_with("kms:") {
+            true => (
+                "AccessDenied",
+                format!("User is not authorized to perform: {code} on this resource"),
+            ),
+            false => (code, "it&apos;s refused".to_owned()),
+        };
+        let text = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
         (StatusCode::from_u16(status).unwrap(), text).into_response()
     });
     let headers = response.headers_mut();
@@ -91,8 +102,25 @@ fn answer(account: &mut Account, call: &Call, path: &str) -> Answer {
     if bucket.region != region {
         return Err((301, "PermanentRedirect"));
     }
-    if !POLICY.contains(&format!("\"{action}\"")) || account.denied.contains(action) {
+    let lacks = |action: &str| {
+        !POLICY.contains(&format!("\"{action}\"")) || account.denied.contains(action)
+    };
+    if lacks(action) {
         return Err((403, "AccessDenied"));
+    }
+    let of_kms = match name {
+        "PutObject" | "CreateMultipartUpload" => Some("kms:GenerateDataKey"),
+        "GetObject" | "UploadPart" => Some("kms:Decrypt"),
+        _ => None,
+    };
+    if let Some(action) = of_kms.filter(|action| lacks(action)) {
+        return Err((403, action));
+    }
+    if call.method == Method::PUT {
+        let given = call.header("content-md5").ok_or((400, "InvalidRequest"))?;
+        if given != BASE64_STANDARD.encode(md5::compute(&call.body).0) {
+            return Err((400, "BadDigest"));
+        }
     }
     account.calls.push(format!("{region} s3:{name}"));
     let fault = bucket.faults.iter().position(|(wanted, _)| *wanted == name);
@@ -218,7 +246,12 @@ fn joined(upload: &Unfinished, request: &[u8]) -> Result<Vec<u8>, (u16, &'static
         )) {
             return Err((400, "InvalidPart"));
         }
-        if part.len() < MIN_PART_BYTES && index + 1 < upload.parts.len() {
+        let is_last = index + 1 == upload.parts.len();
+        let first_bytes = upload.parts.values().next().map_or(0, Vec::len);
+        if part.len() > first_bytes || (part.len() < first_bytes && !is_last) {
+            return Err((400, "InvalidPart"));
+        }
+        if part.len() < MIN_PART_BYTES && !is_last {
             return Err((400, "EntityTooSmall"));
         }
         content.extend_from_slice(part);

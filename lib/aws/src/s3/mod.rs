@@ -13,6 +13,7 @@
 //! | the object is replaced during a download | the download fails, and never mixes two objects |
 
 mod download;
+pub(crate) mod part_sizes;
 mod request;
 mod upload;
 

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use base64::prelude::*;
 use bytes::Bytes;
 use hyper::header::AUTHORIZATION;
 use hyper::{Method, Request, Response};
@@ -64,6 +65,23 @@ pub(super) struct Call {
     /// The size of the data that the answer may have.
     pub(super) expected_bytes: usize,
     pub(super) deadline: Duration,
+}
+
+/// The hashes of a request's body.
+struct Hashes {
+    /// For the signature.
+    sha256: String,
+    /// A bucket with Object Lock refuses data without it.
+    md5: String,
+}
+
+impl Hashes {
+    fn of(body: &[u8]) -> Self {
+        Self {
+            sha256: sha256(body),
+            md5: BASE64_STANDARD.encode(md5::compute(body).0),
+        }
+    }
 }
 
 impl Call {
@@ -148,7 +166,7 @@ impl Bucket {
     pub(super) async fn send(&self, call: &Call) -> Result<Response<Bytes>> {
         // The hash of a part takes long enough to delay the other tasks of this thread.
         let body = call.body.clone();
-        let payload = tokio::task::spawn_blocking(move || sha256(&body)).await;
+        let payload = tokio::task::spawn_blocking(move || Hashes::of(&body)).await;
         let payload = payload.map_err(|error| AwsError::Request(error.to_string()))?;
         for longest_ms in self.pauses_ms {
             let region = self.region().await?;
@@ -167,7 +185,12 @@ impl Bucket {
         self.attempt(call, &self.region().await?, &payload).await
     }
 
-    async fn attempt(&self, call: &Call, region: &str, payload: &str) -> Result<Response<Bytes>> {
+    async fn attempt(
+        &self,
+        call: &Call,
+        region: &str,
+        payload: &Hashes,
+    ) -> Result<Response<Bytes>> {
         let credentials = self.client.source.read().await?;
         let (origin, path) = address(
             self.client.endpoint.as_deref(),
@@ -182,7 +205,10 @@ impl Bucket {
             "host",
             origin.split('/').nth(2).unwrap_or_default().to_owned(),
         );
-        headers.insert("x-amz-content-sha256", payload.to_owned());
+        headers.insert("x-amz-content-sha256", payload.sha256.clone());
+        if call.method == Method::PUT {
+            headers.insert("content-md5", payload.md5.clone());
+        }
         headers.insert("x-amz-date", stamp.clone());
         if !credentials.token.is_empty() {
             headers.insert("x-amz-security-token", credentials.token.clone());
@@ -195,7 +221,7 @@ impl Bucket {
             body: String::new(),
         };
         let line = [call.method.as_str(), path.as_str(), query.as_str()];
-        let signature = signed.signature_of(line, payload, &credentials.secret_access_key);
+        let signature = signed.signature_of(line, &payload.sha256, &credentials.secret_access_key);
         let separator = if query.is_empty() { "" } else { "?" };
         let mut request = Request::builder()
             .method(call.method.clone())

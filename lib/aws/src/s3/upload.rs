@@ -9,12 +9,10 @@ use hyper::header::ETAG;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::part_sizes::{MAX_PARTS, PartSizes, too_small};
 use super::request::{Bucket, Call};
 use crate::error::{AwsError, Result};
 use crate::xml::Xml;
-
-/// The limit of S3.
-const MAX_PARTS: usize = 10_000;
 
 /// S3 may take minutes to join the parts.
 const COMPLETION_DEADLINE: Duration = Duration::from_secs(300);
@@ -26,6 +24,7 @@ const MARK: &str = "x-amz-meta-upload";
 pub(crate) struct Parts {
     bucket: Bucket,
     key: String,
+    sizes: PartSizes,
     /// Present from the first part until the upload is completed or aborted.
     id: Option<String>,
     /// The value of [`MARK`].
@@ -37,10 +36,11 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    pub(crate) fn new(bucket: Bucket, key: &str) -> Self {
+    pub(crate) fn new(bucket: Bucket, key: &str, sizes: PartSizes) -> Self {
         Self {
             bucket,
             key: key.to_owned(),
+            sizes,
             id: None,
             mark: format!("{:016x}", RandomState::new().hash_one(())),
             filling: Vec::new(),
@@ -51,7 +51,9 @@ impl Parts {
 
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let size = part_bytes(self.tags.len() + usize::from(self.sending.is_some()));
+            let size = self
+                .sizes
+                .after(self.tags.len() + usize::from(self.sending.is_some()));
             let room = size - self.filling.len();
             if room == 0 {
                 self.send_part().await?;
@@ -84,6 +86,9 @@ impl Parts {
             }
             // An earlier attempt may have succeeded without an answer.
             Err(error) if error.is("NoSuchUpload") && self.is_stored().await => {}
+            Err(error) if error.is("InvalidPart") && self.have_grown() => {
+                return Err(too_small("the server refuses parts of different sizes"));
+            }
             Err(error) => return Err(error),
         }
         self.id = None;
@@ -100,7 +105,7 @@ impl Parts {
     async fn send_part(&mut self) -> Result<()> {
         self.wait_for_part().await?;
         if self.tags.len() == MAX_PARTS {
-            return Err(AwsError::Request(format!(
+            return Err(too_small(&format!(
                 "an object has at most {MAX_PARTS} parts"
             )));
         }
@@ -122,7 +127,18 @@ impl Parts {
         Ok(())
     }
 
-    pub(crate) async fn begin(&mut self) -> Result<String> {
+    /// Sends one byte. Only a part shows whether the bucket's KMS key and its Object Lock admit data.
+    pub(crate) async fn probe(&mut self) -> Result<()> {
+        self.write(&[0]).await?;
+        self.send_part().await?;
+        self.wait_for_part().await
+    }
+
+    fn have_grown(&self) -> bool {
+        self.sizes.after(self.tags.len().saturating_sub(1)) > self.sizes.after(0)
+    }
+
+    async fn begin(&mut self) -> Result<String> {
         let mut call = Call::new(Method::POST, &self.key, "s3:PutObject").with("uploads", "");
         call.headers.insert(MARK, self.mark.clone());
         let id = Xml::parse(self.bucket.send(&call).await?.body())?.one("UploadId")?;
@@ -176,12 +192,6 @@ async fn abort_or_warn(bucket: Bucket, key: String, id: String) {
     }
 }
 
-/// The size of the part after `earlier` others: 8 MiB, doubled after every 1,000 parts up to 256 MiB. Small objects need
-/// little memory, and 10,000 parts hold 1.4 TiB.
-fn part_bytes(earlier: usize) -> usize {
-    (8 << 20) << (earlier / 1000).min(5)
-}
-
 fn completion(tags: &[String]) -> Bytes {
     let part = |(index, tag): (usize, &String)| {
         let tag = tag.replace('&', "&amp;").replace('<', "&lt;");
@@ -192,19 +202,4 @@ fn completion(tags: &[String]) -> Bytes {
     };
     let parts: String = tags.iter().enumerate().map(part).collect();
     format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>").into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parts_grow_so_that_a_terabyte_fits() {
-        assert_eq!(
-            [0, 999, 1000, 9999].map(|earlier| part_bytes(earlier) >> 20),
-            [8, 8, 16, 256]
-        );
-        let total: usize = (0..MAX_PARTS).map(part_bytes).sum();
-        assert_eq!(total >> 30, 1492);
-    }
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use swarmlet_core::backup_sets::NotFound;
 use swarmlet_core::model::Location;
 
 use crate::error::AwsError;
@@ -33,6 +32,9 @@ impl StoreError {
             Location::Path(_) => "",
         };
         let reason = match error {
+            AwsError::Denied { message, .. } if message.contains("kms:") => format!(
+                "access denied: allow kms:GenerateDataKey and kms:Decrypt on the KMS key of bucket {bucket}, in the policy of the role or user and in that of the key ({message})"
+            ),
             AwsError::Denied { action, message } => {
                 let objects = if action.starts_with("s3:ListBucket") {
                     ""
@@ -63,14 +65,5 @@ impl StoreError {
             _ => error.to_string(),
         };
         Self::Failed(format!("cannot {verb} {location}: {reason}"))
-    }
-}
-
-impl From<NotFound> for StoreError {
-    fn from(error: NotFound) -> Self {
-        match error {
-            NotFound::Nothing { .. } => Self::Missing(error.to_string()),
-            NotFound::Several { .. } => Self::Failed(error.to_string()),
-        }
     }
 }

@@ -5,7 +5,7 @@
 //! upload.write(bytes).await?;
 //! upload.finish().await?;
 //!
-//! let mut download = store.get(&store.find(&given, &item, Some(cluster)).await?).await?;
+//! let mut download = store.get(&location).await?;
 //! while let Some(bytes) = download.next().await? { … }
 //! ```
 //!
@@ -23,8 +23,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use swarmlet_core::backup_sets::{self, BackupSet, Entry, Item};
-use swarmlet_core::model::{ClusterId, Location};
+use swarmlet_core::backup_sets::{self, BackupSet, Entry};
+use swarmlet_core::model::Location;
 
 pub use error::StoreError;
 use files::NewFile;
@@ -35,6 +35,7 @@ use crate::client::Client;
 use crate::credentials::{Credentials, Source};
 use crate::error::AwsError;
 use crate::metadata::variable;
+use crate::s3::part_sizes::{self, PartSizes};
 use crate::s3::{Bucket, Parts, Ranges};
 
 /// Reaches files, and buckets with one set of credentials. It is cheap to make and to clone.
@@ -44,6 +45,8 @@ pub struct Store {
     client: Option<Arc<Client>>,
     buckets: Arc<Mutex<BTreeMap<String, Bucket>>>,
     is_impatient: bool,
+    /// The size of parts as the user gave it. A mistake in it must not prevent a restore, so only a write checks it.
+    part_mib: Option<String>,
 }
 
 impl Store {
@@ -55,7 +58,10 @@ impl Store {
         if let (Some(client), Some(endpoint)) = (&mut client, variable("AWS_ENDPOINT_URL_S3")) {
             client.endpoint = Some(endpoint);
         }
-        Self::new(client)
+        Self {
+            part_mib: variable(part_sizes::VARIABLE),
+            ..Self::new(client)
+        }
     }
 
     /// Uses this server and these permanent keys, and nothing of the environment.
@@ -74,6 +80,7 @@ impl Store {
             client: client.map(Arc::new),
             buckets: Arc::default(),
             is_impatient: false,
+            part_mib: None,
         }
     }
 
@@ -84,7 +91,7 @@ impl Store {
         self
     }
 
-    /// Begins to write one file or object. Missing directories are created. A bucket is first contacted after 8 MiB, so
+    /// Begins to write one file or object. Missing directories are created. A bucket is first contacted after one part, so
     /// [`check`](Self::check) it before work that is expensive.
     pub async fn put(&self, location: &Location) -> Result<Upload, StoreError> {
         let sink = match location {
@@ -95,10 +102,12 @@ impl Store {
                 ))
             }
             Location::Bucket { bucket, key } => {
-                let bucket = self.bucket(bucket);
-                let bucket =
-                    bucket.map_err(|error| StoreError::of_bucket("write", location, &error))?;
-                Sink::Object(Box::new(Parts::new(bucket, key)))
+                let failed = |error| StoreError::of_bucket("write", location, &error);
+                let bucket = self.bucket(bucket).map_err(failed)?;
+                let endpoint = self.client.as_ref().and_then(|it| it.endpoint.as_deref());
+                let sizes =
+                    PartSizes::choose(endpoint, self.part_mib.as_deref()).map_err(failed)?;
+                Sink::Object(Box::new(Parts::new(bucket, key, sizes)))
             }
         };
         Ok(Upload {
@@ -168,35 +177,15 @@ impl Store {
         Ok(backup_sets::sets(location, &self.list(location).await?))
     }
 
-    /// The backup that a user means: the file or the object `….backup` itself, or else the newest backup of `item` below
-    /// the directory or prefix. Among several clusters, `own` is chosen.
-    pub async fn find(
-        &self,
-        given: &Location,
-        item: &Item,
-        own: Option<&ClusterId>,
-    ) -> Result<Location, StoreError> {
-        let is_one = match given {
-            Location::Path(path) => !Path::new(path).is_dir(),
-            Location::Bucket { .. } => backup_sets::names_object(given),
-        };
-        if is_one {
-            return Ok(given.clone());
-        }
-        let sets = self.sets(given).await?;
-        let set = backup_sets::newest(given, &sets, item, own)?;
-        Ok(set.location.join(&item.name()))
-    }
-
     /// Tries whether [`put`](Self::put) can write this file or object, and leaves nothing there.
     pub async fn check(&self, location: &Location) -> Result<(), StoreError> {
         let mut upload = self.put(location).await?;
-        if let Sink::Object(parts) = &mut upload.sink {
-            let begun = parts.begin().await;
-            begun.map_err(|error| StoreError::of_bucket("write", location, &error))?;
-        }
+        let probed = match &mut upload.sink {
+            Sink::Object(parts) => parts.probe().await,
+            Sink::File(_) => Ok(()),
+        };
         upload.abort().await;
-        Ok(())
+        probed.map_err(|error| StoreError::of_bucket("write", location, &error))
     }
 
     /// Discards what unfinished uploads have left below a directory or prefix. Uploads that still run there fail.

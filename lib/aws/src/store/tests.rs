@@ -7,6 +7,9 @@ use std::time::Duration;
 use swarmlet_aws_fake::{FakeAws, Fault};
 use swarmlet_core::model::Timestamp;
 
+use swarmlet_core::backup_sets::Item;
+use swarmlet_core::model::ClusterId;
+
 use super::*;
 use crate::metadata::Metadata;
 
@@ -19,7 +22,9 @@ fn start() -> (FakeAws, Store) {
     aws.account().bucket("shop");
     let source = Source::Instance(Metadata::at(&format!("{}/{id}", aws.url())));
     let client = Client::new(source, None, Some(aws.url().to_owned()));
-    (aws, Store::new(Some(client)))
+    let mut store = Store::new(Some(client));
+    store.part_mib = Some("8".to_owned());
+    (aws, store)
 }
 
 fn at(text: &str) -> Location {
@@ -162,8 +167,7 @@ async fn errors_say_what_to_do() {
         Err(StoreError::Missing(_))
     ));
     // The caller must not take a missing bucket for an empty one.
-    let Err(StoreError::Failed(text)) = store.find(&at("s3://other"), &Item::Cluster, None).await
-    else {
+    let Err(StoreError::Failed(text)) = store.sets(&at("s3://other")).await else {
         panic!("a missing bucket is a failure");
     };
     assert_eq!(
@@ -222,13 +226,9 @@ async fn sets_are_found_and_removed_in_a_bucket_and_in_a_directory() {
         killed.write(&content(9 * MIB)).await.unwrap();
         std::mem::forget(killed);
 
-        let newest = store.find(&prefix, &Item::Cluster, None).await.unwrap();
-        assert_eq!(newest, set(2).join("cluster.backup"));
-        assert_eq!(
-            store.find(&newest, &Item::Cluster, None).await.unwrap(),
-            newest
-        );
         let sets = store.sets(&prefix).await.unwrap();
+        let newest = backup_sets::newest(&prefix, &sets, &Item::Cluster, None);
+        assert_eq!(newest.unwrap().location, set(2));
         assert_eq!(sets.len(), 3);
         for set in &sets {
             store.delete_set(set).await.unwrap();
@@ -271,4 +271,16 @@ async fn a_file_is_replaced_only_by_a_complete_one() {
         error.ends_with("it is not a regular file: name a file"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_check_finds_each_missing_permission_on_the_kms_key_of_the_bucket() {
+    let (aws, store) = start();
+    for permission in ["kms:GenerateDataKey", "kms:Decrypt"] {
+        aws.account().denied = [permission].into();
+        let error = store.check(&at("s3://shop/a")).await.unwrap_err();
+        let advice = "allow kms:GenerateDataKey and kms:Decrypt on the KMS key of bucket shop";
+        assert!(error.to_string().contains(advice), "{error}");
+        assert_eq!(aws.account().bucket("shop").unfinished(), 0);
+    }
 }

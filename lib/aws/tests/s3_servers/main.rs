@@ -73,7 +73,9 @@ async fn exercise(store: &Store) {
     let prefix = at("s3://shop/a b+ü");
     let set = set_location(&prefix, &ClusterId::from_random(1), Timestamp(0));
     let volume = Item::Volume("data".to_owned());
-    let large = Vec::from_iter(0..251_u8).repeat(80_000);
+    store.check(&set.join("probe")).await.unwrap();
+    // Three parts.
+    let large = Vec::from_iter(0..251_u8).repeat(280_000);
     for (item, content) in [
         (&Item::Marker, &large[..0]),
         (&volume, &large[..]),
@@ -82,7 +84,11 @@ async fn exercise(store: &Store) {
         let location = set.join(&item.name());
         store.check(&location).await.unwrap();
         write(store, &location, content).await;
-        assert_eq!(store.find(&prefix, item, None).await.unwrap(), location);
+        let listed = store.sets(&prefix).await.unwrap().pop().unwrap();
+        assert_eq!(
+            (&listed.location, listed.items[item]),
+            (&set, content.len() as u64)
+        );
         let (mut download, mut read) = (store.get(&location).await.unwrap(), Vec::new());
         while let Some(bytes) = download.next().await.unwrap() {
             read.extend_from_slice(&bytes);

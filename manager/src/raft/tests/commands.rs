@@ -34,6 +34,7 @@ pub(in crate::raft) fn init() -> Command {
             next_raft_id: 1,
             incarnation: 0,
             is_backup_key_shown: false,
+            backup_key: None,
             returning: None,
         }),
         node: Box::new(node(0)),

@@ -96,6 +96,18 @@ fn saved_state(dir: &Path) -> State {
     machine::decode(&unseal(dir, "cluster.backup", Kind::Cluster)).unwrap()
 }
 
+#[tokio::test]
+async fn a_later_key_opens_the_backup_of_a_release_and_stays_in_use() {
+    for dir in recorded::objects() {
+        let first = key(dir.path()).parse().unwrap();
+        let later = Key::generate().succeeding(&first).to_text();
+        let sealed = fs::read(dir.path().join("backups/cluster.backup")).unwrap();
+        let backup = Backup::open(BackupSource::Sealed(sealed), &later).await;
+        let in_use = crate::cluster_backup::key(&backup.unwrap().state).unwrap();
+        assert_eq!(in_use.to_text(), later);
+    }
+}
+
 /// Managers of both versions compare these hashes during an upgrade.
 #[test]
 fn each_step_leads_to_the_state_that_the_release_computed() {
@@ -208,7 +220,7 @@ async fn a_backup_of_the_cluster_opens_whole() {
         assert_eq!(set.state, history.states[&set.state.version().0]);
         let volumes = set.returning_volumes().into_iter().map(|(name, _)| name);
         assert_eq!(Vec::from_iter(volumes), ["shop_data"]);
-        assert_eq!(set.dumps, ["shop_rows"]);
+        assert_eq!(Vec::from_iter(set.manual.keys()), ["shop_rows"]);
     }
 }
 

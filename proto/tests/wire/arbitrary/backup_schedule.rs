@@ -3,7 +3,7 @@
 use proptest::option;
 use proptest::prelude::*;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{BackupFailure, BackupSchedule, GoodBackup};
+use swarmlet_core::model::{BackupFailure, BackupSchedule, BackupTime, GoodBackup};
 
 use super::{duration, one_of, text, timestamp, version};
 
@@ -17,7 +17,14 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
     });
     let failure = (timestamp(), timestamp(), text());
     let failure = failure.prop_map(|(set, at, reason)| BackupFailure { set, at, reason });
+    let at = (text(), text(), timestamp());
+    let at = at.prop_map(|(time, timezone, next)| BackupTime {
+        time,
+        timezone,
+        next,
+    });
     let fields = (
+        (option::of(at), any::<bool>()),
         (
             version(),
             one_of(&["/mnt/a b", "s3://shop", "s3://shop/a/ü"]),
@@ -32,6 +39,7 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
     );
     let schedule = fields.prop_map(
         |(
+            (at, verifies),
             (version, destination, interval),
             (since, requested, open),
             (last_good, last_failure, (keep, failures)),
@@ -40,6 +48,8 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
             destination: destination.parse().unwrap(),
             interval,
             keep,
+            at,
+            verifies,
             since,
             requested,
             open,

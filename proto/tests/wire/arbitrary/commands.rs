@@ -36,6 +36,11 @@ fn volume_commands() -> Vec<BoxedStrategy<Command>> {
     };
     let volume = (text(), text(), any::<u64>(), any::<bool>()).prop_map(
         |(name, identity, driver, is_shared)| ReportedVolume {
+            stamp: is_shared.then(|| VolumeStamp {
+                since: Timestamp(driver),
+                identity: name.clone(),
+                hostname: identity.clone(),
+            }),
             name,
             identity,
             driver,

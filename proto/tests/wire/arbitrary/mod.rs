@@ -310,6 +310,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
         let (ports, spec_version, created_at, desired, status, restart, (moving, draining)) =
             second;
         Task {
+            interruption: (slot > 1).then(|| slot.to_string()),
             volume_identities: [(service_name.clone(), slot.to_string())].into(),
             id,
             version,
@@ -368,6 +369,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
         any::<u32>(),
         any::<u64>(),
         (any::<u64>(), any::<bool>(), restoration::returning()),
+        option::of(restoration::backup_key()),
     )
         .prop_map(
             |(
@@ -381,6 +383,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 schema,
                 next_raft_id,
                 (incarnation, is_backup_key_shown, returning),
+                backup_key,
             )| Cluster {
                 id: ClusterId::from_random(id),
                 version,
@@ -393,6 +396,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 next_raft_id,
                 incarnation,
                 is_backup_key_shown,
+                backup_key,
                 returning,
             },
         )
@@ -435,8 +439,11 @@ pub(crate) fn restore(parts: Parts) -> State {
 fn volume() -> impl Strategy<Value = Volume> {
     // Names are unique in a state.
     let name = any::<u128>().prop_map(|number| number.to_string());
-    (name, version(), timestamp(), node_id(), text()).prop_map(
-        |(name, version, created_at, node, hostname)| Volume {
+    let note = option::of(operation::backup_note());
+    (name, version(), timestamp(), node_id(), text(), note).prop_map(
+        |(name, version, created_at, node, hostname, note)| Volume {
+            data_since: note.as_ref().map(|it| it.data),
+            last_backup: note.map(|it| it.backup),
             is_per_node: name.len().is_multiple_of(2),
             identity: name.ends_with('1').then(|| hostname.clone()),
             name,

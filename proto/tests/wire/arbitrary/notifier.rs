@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use swarmlet_core::model::{Content, Incident, Notifier, Timestamp};
+use swarmlet_core::model::{Content, Incident, Notifier, NotifierPing, Timestamp};
 
 use super::{text, version};
 
@@ -14,6 +14,10 @@ pub(crate) fn notifier() -> BoxedStrategy<Notifier> {
             let [since, retry_at, paced_until] = times.map(Timestamp);
             Notifier {
                 version,
+                ping: (lost % 2 == 0).then(|| NotifierPing {
+                    url: Content(error.clone().into_bytes()),
+                    error: url.clone(),
+                }),
                 url: Content(url.into_bytes()),
                 since,
                 incidents,
@@ -34,10 +38,10 @@ fn incident() -> impl Strategy<Value = Incident> {
         text(),
         text(),
         text(),
-        any::<([u64; 2], [u32; 2])>(),
+        any::<([u64; 2], Option<u64>, [u32; 3])>(),
     );
     parts.prop_map(
-        |(kind, subject, occurrence, text, (times, [untold, attempts]))| {
+        |(kind, subject, occurrence, text, (times, end, [untold, attempts, recoveries]))| {
             let [at, due_at] = times.map(Timestamp);
             Incident {
                 kind,
@@ -48,6 +52,8 @@ fn incident() -> impl Strategy<Value = Incident> {
                 untold,
                 attempts,
                 due_at,
+                end_due_at: end.map(Timestamp),
+                recoveries,
             }
         },
     )

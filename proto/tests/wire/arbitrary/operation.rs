@@ -7,14 +7,20 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use swarmlet_core::model::{
-    Operation, OperationAction as Action, OperationId, OperationKind as Kind,
-    OperationPhase as Phase, OperationStep,
+    BackupNote, LastBackup, Operation, OperationAction as Action, OperationId,
+    OperationKind as Kind, OperationPhase as Phase, OperationStep,
 };
 
 use super::{node_id, text, timestamp, version};
 
 pub(super) fn operation() -> impl Strategy<Value = Operation> {
-    let kind = select(vec![Kind::Backup, Kind::Restore, Kind::Move]);
+    let kind = select(vec![
+        Kind::Backup,
+        Kind::Restore,
+        Kind::Move,
+        Kind::Load,
+        Kind::Verify,
+    ]);
     let phase = select(vec![
         Phase::Preparing,
         Phase::Stopping,
@@ -37,8 +43,11 @@ pub(super) fn operation() -> impl Strategy<Value = Operation> {
             phase: what.4,
             since: times.0,
             renewed_at: times.1,
+            bars_work: flags.0 != flags.1,
             held_at: times.2,
             max_stop: Duration::from_nanos(times.3),
+            data: flags.0.then_some(times.1),
+            kept_as: flags.1.then(|| error.clone()),
             error,
             is_tidy: flags.0,
             is_copied: flags.1,
@@ -49,6 +58,7 @@ pub(super) fn operation() -> impl Strategy<Value = Operation> {
 pub(super) fn step() -> impl Strategy<Value = OperationStep> {
     let action = select(vec![
         Action::Renew,
+        Action::BarWork,
         Action::Hold,
         Action::Confirm,
         Action::Install,
@@ -67,4 +77,21 @@ pub(super) fn step() -> impl Strategy<Value = OperationStep> {
             identities,
         }
     })
+}
+
+pub(super) fn backup_note() -> impl Strategy<Value = BackupNote> {
+    let sizes = any::<(u64, bool, Option<u64>)>();
+    (text(), text(), timestamp(), timestamp(), sizes).prop_map(
+        |(volume, location, data, at, (bytes, is_dump, shrunk_from))| BackupNote {
+            volume,
+            data,
+            backup: LastBackup {
+                at,
+                location,
+                bytes,
+                is_dump,
+                shrunk_from,
+            },
+        },
+    )
 }

@@ -2,6 +2,11 @@
 
 use super::*;
 use swarmlet_core::command::Command;
+use swarmlet_core::model::BackupKey;
+
+pub(super) fn backup_key() -> impl Strategy<Value = BackupKey> {
+    text().prop_map(|text| BackupKey { text })
+}
 
 pub(super) fn returning() -> impl Strategy<Value = Option<Returning>> {
     let lost = (text(), node_id()).prop_map(|(name, node)| LostVolume { name, node });
@@ -14,21 +19,27 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
         vec(volume(), 0..3),
         option::of(https::account()),
         vec(https::certificate(), 0..2),
+        vec(stored_image::saved(), 0..2),
     );
     let restore = (any::<u128>(), any::<u32>(), records).prop_map(
-        |(id, changes, (volumes, account, certificates))| {
+        |(id, changes, (volumes, account, certificates, blobs))| {
             Command::Restore(Box::new(Restoration {
                 id: DeploymentId::from_random(id),
                 changes,
                 volumes,
                 account,
                 certificates,
+                blobs,
             }))
         },
     );
     vec![
         Just(Command::ShowBackupKey).boxed(),
+        backup_key().prop_map(Command::ReplaceBackupKey).boxed(),
         restore.boxed(),
+        operation::backup_note()
+            .prop_map(|it| Command::NoteBackup(Box::new(it)))
+            .boxed(),
         text()
             .prop_map(|volume| Command::EndReturn { volume })
             .boxed(),

@@ -3,8 +3,8 @@
 use super::*;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, Platform, StackBuild,
-    StoredImage,
+    Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, Platform, SavedBlobs,
+    StackBuild, StoredImage,
 };
 
 fn digest() -> impl Strategy<Value = Digest> {
@@ -48,14 +48,19 @@ pub(crate) fn image() -> BoxedStrategy<StoredImage> {
 }
 
 pub(crate) fn blob() -> BoxedStrategy<Blob> {
-    (digest(), vec(node_id(), 0..3), any::<(u64, u64)>())
-        .prop_map(|(digest, holders, (bytes, until))| Blob {
+    (digest(), vec(node_id(), 0..3), any::<(u64, u64)>(), text())
+        .prop_map(|(digest, holders, (bytes, until), saved_in)| Blob {
+            saved_in,
             digest,
             bytes,
             holders,
             leased_until: Timestamp(until),
         })
         .boxed()
+}
+
+pub(super) fn saved() -> impl Strategy<Value = SavedBlobs> {
+    (text(), vec(digest(), 0..3)).prop_map(|(folder, digests)| SavedBlobs { folder, digests })
 }
 
 pub(super) fn command() -> BoxedStrategy<Command> {

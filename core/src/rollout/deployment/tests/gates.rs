@@ -23,7 +23,7 @@ pub(super) fn with_step(spec: ServiceSpec) -> ServiceSpec {
 }
 
 /// Its canary lasts until a user ends it.
-fn with_canary(mut spec: ServiceSpec) -> ServiceSpec {
+pub(super) fn with_canary(mut spec: ServiceSpec) -> ServiceSpec {
     spec.release.canary = Some("25%".parse().unwrap());
     spec.release.promote = Some(Promotion::Manual);
     spec
@@ -65,7 +65,7 @@ impl Shop {
     }
 
     /// The images with which a service has had a task on a node.
-    fn started(&self, name: &str) -> Vec<&str> {
+    pub(super) fn started(&self, name: &str) -> Vec<&str> {
         let tasks = self
             .world
             .state

@@ -7,7 +7,7 @@
 //! retry · stack-rollback · run SECONDSs · load PERCENT
 //! update SERVICE OPTION · scale SERVICE N · rollback|promote|rebalance|kill SERVICE
 //! one-off SERVICE BEHAVIOUR|its-program                    `swarmlet run`
-//! backup|restore VOLUME SECONDSs · move VOLUME NODE SECONDSs · backups-every SECONDSs SECONDSs
+//! backup|restore|restore-dump VOLUME SECONDSs · move VOLUME NODE SECONDSs · backups-every SECONDSs SECONDSs
 //!                                                          the last time is that of the copy
 //! drain|active|lose|power-off|return|destroy NODE          the containers of a lost node keep running
 //! leader-change · no-leader SECONDSs · next-decision cut|late N
@@ -115,6 +115,10 @@ impl Player {
             ["restore", volume, time] => {
                 let plan = plan_restore(&simulation.state, volume, None)?;
                 self.copier.begin(simulation, plan, seconds(time))?;
+            }
+            ["restore-dump", volume, time] => {
+                self.copier
+                    .restore_dump(simulation, volume, seconds(time))?
             }
             ["move", volume, node, time] => {
                 self.move_volume(volume, &node_id(node), seconds(time))?

@@ -1,12 +1,12 @@
 //! Promises about volumes, and about what operations and rollbacks leave alone.
 
 use swarmlet_core::model::{
-    Availability, Node, OneOff, OperationPhase, Service, Task, TaskSpec, TaskState, UpdateState,
+    Availability, Node, OneOff, OperationKind, OperationPhase, Service, Task, TaskSpec, TaskState,
 };
 use swarmlet_core::operations::Refused;
 use swarmlet_core::state::State;
 
-use super::{Breach, Known, Sight, Watch};
+use super::{Breach, Sight, Watch};
 use crate::deployments::STACK;
 
 /// Containers write only where the data is, not while it is copied, and not next to a second instance of their program.
@@ -114,20 +114,11 @@ impl Watch for SettingsStay {
             };
             let name = &new.spec.name;
             if new.spec.backup_marks().count() < old.spec.backup_marks().count() {
-                let mut status = new.update_status.iter();
-                let went_back = status.any(|it| {
-                    matches!(
-                        it.state,
-                        UpdateState::RollbackStarted | UpdateState::RollbackCompleted
-                    )
-                });
                 let breach = Breach::new(
                     "a marked volume stays marked",
                     format!("{name} has lost its mark"),
                 );
-                breaches.push(
-                    breach.known_if(stack_went_back || went_back, Known::RollbackEndsBackups),
-                );
+                breaches.push(breach);
             }
             if stack_went_back && old.spec.is_suspended() && !new.spec.is_suspended() {
                 let breach = Breach::new(
@@ -135,6 +126,25 @@ impl Watch for SettingsStay {
                     format!("{name} is scheduled again"),
                 );
                 breaches.push(breach);
+            }
+        }
+    }
+}
+
+/// Only a restore gives a volume other data. After a move, its backups are still its own.
+pub(super) struct DataStays;
+
+impl Watch for DataStays {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for new in sight.state.volumes() {
+            let (old, operation) = (
+                sight.before.volume(&new.name),
+                sight.before.operation_on(&new.name),
+            );
+            let is_restored = operation.is_some_and(|it| it.kind == OperationKind::Restore);
+            if old.is_some_and(|old| old.data() != new.data()) && !is_restored {
+                let text = format!("volume {} counts as other data", new.name);
+                breaches.push(Breach::new("a move continues the data", text));
             }
         }
     }
@@ -176,10 +186,9 @@ pub(in crate::mixed) fn refused_move(
     let is_user = |task: &&Task| {
         task.is_live() && task.is_member() && task.volumes().iter().any(|it| it == volume)
     };
-    let successor = |task: &Task| {
+    let has_successor = |task: &Task| {
         let mut slot = state.tasks_in(&task.service, task.slot).filter(is_user);
-        slot.find(|other| !is_elsewhere(&other.spec))
-            .map(|other| other.id.clone())
+        slot.any(|other| !is_elsewhere(&other.spec))
     };
     let pinned: Vec<&Task> = state
         .tasks()
@@ -193,13 +202,10 @@ pub(in crate::mixed) fn refused_move(
         && target.is_ready()
         && target.spec.availability == Availability::Active
         && !services.any(|service| is_elsewhere(&service.spec.task))
-        && pinned.iter().all(|task| successor(task).is_some());
-    let sorts_first = pinned
-        .iter()
-        .any(|task| successor(task).is_some_and(|id| task.id < id));
+        && pinned.iter().all(|task| has_successor(task));
     let breach = Breach::new(
         "a volume can move to a node that can run its services",
         refusal.to_string(),
     );
-    is_possible.then(|| breach.known_if(sorts_first, Known::MoveDependsOnTaskIds))
+    is_possible.then_some(breach)
 }

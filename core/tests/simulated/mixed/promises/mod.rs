@@ -2,6 +2,7 @@
 //! state claims. `swarmlet_core::invariants` has the rules about the state alone.
 
 mod data;
+mod loader;
 mod order;
 mod routes;
 mod work;
@@ -12,11 +13,11 @@ use std::time::Duration;
 use swarmlet_core::model::{Task, TaskId, TaskState, Timestamp};
 use swarmlet_core::state::State;
 
-use super::known::Known;
 use super::stack::Stack;
 use crate::simulation::Simulation;
 
 pub(super) use data::refused_move;
+pub(super) use loader::is_loader;
 
 /// A decision that is written late takes this long.
 const DECIDED_WITHIN: Duration = Duration::from_secs(5);
@@ -32,10 +33,13 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::new(data::HoldsStopTasks),
         Box::new(data::SettingsStay),
         Box::new(data::HoldsDoNotCount),
+        Box::new(data::DataStays),
+        Box::new(loader::LoaderIsApart),
         Box::<order::StepsFirst>::default(),
         Box::<order::Gate>::default(),
         Box::<routes::RoutesWait>::default(),
         Box::<work::DueTimes>::default(),
+        Box::<work::HoldsWait>::default(),
         Box::<work::WholeWork>::default(),
     ]
 }
@@ -58,8 +62,6 @@ struct Sight<'a> {
 pub(super) struct Breach {
     pub(super) promise: &'static str,
     pub(super) text: String,
-    /// Its cause, if that is an expected failure.
-    pub(super) known: Option<Known>,
 }
 
 pub(super) struct Promises {
@@ -71,21 +73,7 @@ pub(super) struct Promises {
 
 impl Breach {
     pub(super) fn new(promise: &'static str, text: String) -> Self {
-        Self {
-            promise,
-            text,
-            known: None,
-        }
-    }
-
-    /// Names the cause, unless an earlier condition has.
-    fn known_if(mut self, is_cause: bool, known: Known) -> Self {
-        self.known = self.known.or(is_cause.then_some(known));
-        self
-    }
-
-    pub(super) fn kind(&self) -> (&'static str, Option<Known>) {
-        (self.promise, self.known)
+        Self { promise, text }
     }
 }
 
@@ -134,7 +122,7 @@ impl Promises {
         if self
             .breaches
             .iter()
-            .all(|other| other.kind() != breach.kind())
+            .all(|other| other.promise != breach.promise)
         {
             simulation.trace(format_args!("{breach:?}"));
             breach.text = format!("at {:?}: {}", simulation.elapsed(), breach.text);

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarmlet_core::model::{
-    Availability, DeploymentState, JobOutcome, NodeState, ServiceId, Task, TaskId, TaskState,
-    Timestamp, Version,
+    Availability, DeploymentState, JobOutcome, NodeState, OperationId, ServiceId, Task, TaskId,
+    TaskState, Timestamp, Version,
 };
 
-use super::{Breach, Known, Sight, Watch, image, step_of};
+use super::{Breach, Sight, Watch, image};
+use crate::mixed::copier::MAX_WAIT;
 
 /// All schedules are `* * * * *`, so the due times come from arithmetic.
 const MINUTE_MS: u64 = 60_000;
@@ -68,6 +69,43 @@ impl Watch for DueTimes {
     }
 }
 
+/// No work gets a node while an operation waits for work, and a hold interrupts none before the end of that wait.
+#[derive(Default)]
+pub(super) struct HoldsWait(BTreeMap<OperationId, Timestamp>);
+
+impl Watch for HoldsWait {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for one in sight.state.operations().filter(|it| it.is_active()) {
+            let was_barred = sight
+                .before
+                .operation(&one.id)
+                .is_some_and(|it| it.bars_work);
+            let since = self.0.entry(one.id.clone()).or_insert(sight.now);
+            if !one.bars_work {
+                *since = sight.now;
+            }
+            for task in sight.state.users_of(one) {
+                let old = sight.before.task(&task.id).filter(|it| it.node.is_some());
+                let is_job = sight
+                    .state
+                    .service(&task.service)
+                    .is_some_and(|it| it.spec.mode.is_job());
+                let is_cut =
+                    old.is_some_and(|it| it.interruption != task.interruption) && one.is_holding();
+                let wrong = if was_barred && is_job && old.is_none() {
+                    "begins"
+                } else if is_cut && sight.now.since(*since) < MAX_WAIT {
+                    "is stopped"
+                } else {
+                    continue;
+                };
+                let text = format!("{} {wrong} during the wait", task.name());
+                breaches.push(Breach::new("an operation waits for work", text));
+            }
+        }
+    }
+}
+
 const WHOLE: &str = "no success for work that was cut short";
 
 /// A run of a job.
@@ -80,7 +118,7 @@ pub(super) struct WholeWork {
     /// Why the leader has stopped each task.
     causes: BTreeMap<TaskId, Cause>,
     /// Work whose container was stopped halfway, on a node that could have kept it.
-    cut: BTreeSet<(Work, Cause)>,
+    cut: BTreeSet<Work>,
     done: BTreeSet<Work>,
     /// The same by the job's name and image.
     done_images: BTreeSet<(String, String)>,
@@ -89,7 +127,6 @@ pub(super) struct WholeWork {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     Node,
-    Hold,
     /// The job was removed or scaled to zero.
     User,
     Other,
@@ -102,12 +139,15 @@ impl Watch for WholeWork {
                 self.causes.insert(task.id.clone(), cause(sight, task));
             }
         }
+        for task in sight.state.tasks().filter(|it| it.interruption.is_some()) {
+            breaches.extend(self.interrupted(task));
+        }
         for &(task, former, present) in &sight.changes {
             match (former, present) {
                 (TaskState::Running, TaskState::Shutdown) => {
                     breaches.extend(self.stopped(sight, task))
                 }
-                (_, TaskState::Complete) => self.completed(sight, task, breaches),
+                (_, TaskState::Complete) => self.completed(task, breaches),
                 _ => {}
             }
         }
@@ -118,13 +158,26 @@ impl Watch for WholeWork {
 }
 
 impl WholeWork {
-    fn stopped(&mut self, sight: &Sight<'_>, task: &Task) -> Option<Breach> {
-        let cause = *self
+    /// No job of a scenario has a restart policy, so work that a hold has stopped stays failed.
+    fn interrupted(&mut self, task: &Task) -> Option<Breach> {
+        if !matches!(task.status.state, TaskState::Shutdown | TaskState::Failed) {
+            return None;
+        }
+        if self
             .causes
             .get(&task.id)
-            .filter(|it| matches!(it, Cause::Hold | Cause::Other))?;
-        self.cut
-            .insert(((task.service.clone(), task.spec_version), cause));
+            .is_none_or(|it| *it == Cause::Other)
+        {
+            self.cut.insert((task.service.clone(), task.spec_version));
+        }
+        let text = format!("{} does not fail because of its hold", task.name());
+        (task.status.error != task.interruption).then(|| Breach::new(WHOLE, text))
+    }
+
+    fn stopped(&mut self, sight: &Sight<'_>, task: &Task) -> Option<Breach> {
+        let cause = self.causes.get(&task.id);
+        cause.filter(|it| **it == Cause::Other && task.interruption.is_none())?;
+        self.cut.insert((task.service.clone(), task.spec_version));
         // Without an error, the client has only the exit code, which is 0 if the command handles the signal.
         let is_silent =
             task.spec.needs_client() && sight.state.task(&task.id)?.status.error.is_none();
@@ -132,14 +185,12 @@ impl WholeWork {
             WHOLE,
             format!("{} is stopped without an error", task.name()),
         );
-        is_silent.then(|| breach.known_if(cause == Cause::Hold, Known::HoldStopsRun))
+        is_silent.then_some(breach)
     }
 
-    fn completed(&mut self, sight: &Sight<'_>, task: &Task, breaches: &mut Vec<Breach>) {
+    fn completed(&mut self, task: &Task, breaches: &mut Vec<Breach>) {
         let work = (task.service.clone(), task.spec_version);
-        for (_, cause) in self.cut.iter().filter(|(cut, _)| *cut == work) {
-            let known = step_of(sight.state, task)
-                .map_or(Known::HoldRepeatsJob, |_| Known::HoldRepeatsStep);
+        if self.cut.contains(&work) {
             let breach = Breach::new(
                 WHOLE,
                 format!(
@@ -147,7 +198,7 @@ impl WholeWork {
                     task.name()
                 ),
             );
-            breaches.push(breach.known_if(*cause == Cause::Hold, known));
+            breaches.push(breach);
         }
         self.done.insert(work);
         self.done_images
@@ -202,8 +253,6 @@ fn cause(sight: &Sight<'_>, task: &Task) -> Cause {
             it.status.state == NodeState::Down || it.spec.availability == Availability::Drain
         }) {
             Cause::Node
-        } else if state.hold_of(task).is_some() {
-            Cause::Hold
         } else if state
             .service(&task.service)
             .is_none_or(|it| it.removing || it.spec.is_suspended())

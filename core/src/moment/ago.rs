@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 /// Formats a duration: `6 seconds`, `About a minute`, `2 hours`…
-pub(crate) fn ago(duration: Duration) -> String {
+#[must_use]
+pub fn ago(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let minutes = seconds / 60;
     // Hours are rounded like in Docker.

@@ -1,0 +1,47 @@
+//! Temporary files and sizes on the disk of a volume.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use swarmlet_archive::tree::Totals;
+
+use crate::random::random;
+
+/// A file next to the directory of a volume. It has no name, so not even a crash leaves it behind.
+pub(super) fn temporary(directory: &Path) -> io::Result<File> {
+    let path = directory.with_file_name(format!("spool-{:x}", random()));
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create_new(true).mode(0o600);
+    let file = options.open(&path)?;
+    fs::remove_file(path).map(|()| file)
+}
+
+pub(super) fn free_bytes(directory: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(directory)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// Estimates the files below a directory and their space on the disk. Files may vanish meanwhile.
+pub(super) fn usage(top: PathBuf) -> io::Result<Totals> {
+    fs::read_dir(&top)?;
+    let (mut totals, mut linked, mut directories) = (Totals::default(), BTreeSet::new(), vec![top]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
+            if found.is_dir() {
+                directories.push(entry.path());
+                continue;
+            }
+            totals.files += 1;
+            if found.nlink() == 1 || linked.insert(found.ino()) {
+                totals.bytes += found.blocks() * 512;
+            }
+        }
+    }
+    Ok(totals)
+}

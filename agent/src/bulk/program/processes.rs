@@ -1,0 +1,105 @@
+//! Watches and ends the processes of a command. Engines cannot signal a command, so further commands in the same
+//! container do this, with nothing but the shell.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use tokio::time::{sleep, timeout};
+
+use super::Exec;
+use crate::runtime::exec::ExecCommand;
+
+/// Prints the bytes that each process has written, and its status. The bytes of other users' processes are hidden.
+const LIST: &str = r#"for p in /proc/[0-9]*; do
+    bytes=hidden; { read -r _; read -r _ bytes; } <$p/io; read -r stat <$p/stat && printf '%s %s\n' "${bytes:-hidden}" "$stat"
+done 2>/dev/null"#;
+
+/// Enough for 10,000 processes.
+const MAX_LIST_BYTES: usize = 4 << 20;
+
+/// A paused container or a hanging engine never answers.
+const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+
+/// The time for a command to remove its temporary files.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// What 10 ms of processor time count as, where the bytes are hidden. Even slow compressors write more.
+const BYTES_PER_TICK: u64 = 4096;
+
+/// The processes of the command that began as `root`, each with the bytes that it and its ended children have written.
+pub(super) async fn list(exec: &Exec<'_>, root: u32) -> BTreeMap<u32, u64> {
+    let text = run(exec, LIST).await.unwrap_or_default();
+    let all: Vec<_> = text.lines().filter_map(Process::parse).collect();
+    let mut found = BTreeMap::new();
+    loop {
+        let before = found.len();
+        for it in &all {
+            if [it.pid, it.group, it.session].contains(&root) || found.contains_key(&it.parent) {
+                found.insert(it.pid, it.written);
+            }
+        }
+        if found.len() == before {
+            return found;
+        }
+    }
+}
+
+pub(super) async fn end(exec: &Exec<'_>, root: u32) {
+    let mut found = BTreeMap::new();
+    for (signal, pause) in [("TERM", Duration::ZERO), ("KILL", GRACE)] {
+        sleep(pause).await;
+        // A process that has lost its parent to the first signal may be missing in the second list.
+        found.extend(list(exec, root).await);
+        let pids = Vec::from_iter(found.keys().map(u32::to_string)).join(" ");
+        if run(exec, &format!("kill -{signal} -{root} {pids}"))
+            .await
+            .is_none()
+        {
+            tracing::warn!("cannot end a dump command: its container does not answer");
+            return;
+        }
+    }
+}
+
+struct Process {
+    pid: u32,
+    parent: u32,
+    group: u32,
+    session: u32,
+    written: u64,
+}
+
+impl Process {
+    /// `proc_pid_stat(5)` describes the fields after the program's name.
+    fn parse(line: &str) -> Option<Self> {
+        let (bytes, status) = line.split_once(' ')?;
+        let fields: Vec<&str> = status.rsplit_once(") ")?.1.split(' ').collect();
+        let number = |index: usize| fields.get(index)?.parse::<u32>().ok();
+        let ticks = u64::from(number(11)?) + u64::from(number(12)?);
+        Some(Self {
+            pid: status.split_once(' ')?.0.parse().ok()?,
+            parent: number(1)?,
+            group: number(2)?,
+            session: number(3)?,
+            written: bytes.parse().unwrap_or(ticks * BYTES_PER_TICK),
+        })
+    }
+}
+
+async fn run(exec: &Exec<'_>, script: &str) -> Option<String> {
+    let command = ExecCommand {
+        words: ["sh", "-c", script].map(str::to_owned).into(),
+        ..ExecCommand::default()
+    };
+    let answer = async {
+        let (mut execution, mut text) = (exec(command).await.ok()?, Vec::new());
+        while text.len() < MAX_LIST_BYTES
+            && let Some(part) = execution.output.next().await
+        {
+            text.extend_from_slice(&part.ok()?.data);
+        }
+        Some(String::from_utf8_lossy(&text).into_owned())
+    };
+    timeout(ANSWER_LIMIT, answer).await.ok()?
+}

@@ -1,0 +1,220 @@
+//! `volume restore/verify`: names or sends a backup, and lets the user answer the manager's questions.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+use std::pin::Pin;
+
+use anyhow::{Context, Result, bail, ensure};
+use swarmlet_core::model::Location;
+use swarmlet_proto::bulk::{self, Link, Outlet};
+use swarmlet_proto::v1;
+use tokio::fs::File;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use super::volume_data::{Ended, bucket, confirm, follow};
+use crate::args::{SavedVolume, VolumeRestoreArgs, VolumeVerifyArgs};
+use crate::client::{Client, call};
+
+pub(super) async fn restore(args: &VolumeRestoreArgs, client: &Client) -> Result<v1::VolumeDone> {
+    let request = v1::RestoreVolumeRequest {
+        node: args.node.clone(),
+        load: args.load.clone(),
+        replace: args.yes,
+        max_stop_ms: args.stop.max_stop_ms(),
+        max_wait_ms: args.stop.max_wait_ms(),
+        ..request(&args.saved)?
+    };
+    converse(request, &args.saved, args.stop.quiet, client).await
+}
+
+pub(super) async fn verify(args: &VolumeVerifyArgs, client: &Client) -> Result<v1::VolumeDone> {
+    let request = v1::RestoreVolumeRequest {
+        node: args.node.clone(),
+        is_rehearsal: true,
+        ..request(&args.saved)?
+    };
+    converse(request, &args.saved, args.quiet, client).await
+}
+
+fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
+    let location = saved.location.as_ref().map_or(Some(String::new()), bucket);
+    ensure!(
+        location.is_some() || saved.set.is_none(),
+        "a file is one backup: leave out --set, or the file"
+    );
+    let key = saved.key_file.as_ref().map(|path| {
+        let key = crate::small_file::text(path);
+        key.with_context(|| format!("cannot read the key from {}", path.display()))
+    });
+    Ok(v1::RestoreVolumeRequest {
+        name: saved.volume.clone(),
+        location,
+        set: saved.set.clone(),
+        load_with: saved.load_with.clone(),
+        key: key.transpose()?,
+        can_choose: true,
+        ..v1::RestoreVolumeRequest::default()
+    })
+}
+
+/// Repeats the request with each answer of the user.
+async fn converse(
+    mut request: v1::RestoreVolumeRequest,
+    saved: &SavedVolume,
+    quiet: bool,
+    client: &Client,
+) -> Result<v1::VolumeDone> {
+    loop {
+        match attempt(&request, saved, quiet, client).await? {
+            Ended::Done(done) => return Ok(done),
+            Ended::Question(question, set) => {
+                confirm(&question).await?;
+                (request.replace, request.set) = (true, set.or(request.set));
+            }
+            Ended::Choices(sets) if request.replace || !io::stdin().is_terminal() => {
+                bail!(commands(
+                    std::env::args_os()
+                        .skip(1)
+                        .map(|it| it.to_string_lossy().into_owned()),
+                    &sets
+                ));
+            }
+            Ended::Choices(sets) => {
+                // The connection must answer pings meanwhile.
+                request.set = Some(tokio::task::spawn_blocking(move || choose(sets)).await??);
+            }
+        }
+    }
+}
+
+async fn attempt(
+    request: &v1::RestoreVolumeRequest,
+    saved: &SavedVolume,
+    quiet: bool,
+    client: &Client,
+) -> Result<Ended> {
+    let unreadable = || {
+        format!(
+            "cannot read {}",
+            saved.location.as_ref().map_or("", Location::name)
+        )
+    };
+    let (source, can_repeat) = match &saved.location {
+        Some(Location::Path(path)) => {
+            let (source, is_file) = open(path).await.with_context(unreadable)?;
+            (Some(source), is_file)
+        }
+        Some(Location::Bucket { .. }) | None => (None, true),
+    };
+    let (output, frames) = bulk::outlet();
+    output.send(request).await?;
+    let is_new = saved.location.is_none()
+        || request.is_rehearsal
+        || request.set.is_some()
+        || request.load_with.is_some();
+    let answer = match is_new {
+        true => call(client.volume_data().recover(frames)).await?,
+        false => call(client.volume_data().restore(frames)).await?,
+    };
+    let Link { output, mut input } = Link::new(output, answer);
+    let sent = async {
+        match source {
+            Some(source) => upload(source, &output).await,
+            None => Ok(()),
+        }
+    };
+    let ended = tokio::select! {
+        ended = follow(&mut input, None, quiet) => ended?,
+        Err(error) = sent => return Err(error).with_context(unreadable),
+    };
+    match ended {
+        // What is left in a pipe may look like a complete archive.
+        Ended::Question(question, _) if !can_repeat => {
+            bail!("{question} Repeat the command with --yes to confirm")
+        }
+        ended => Ok(ended),
+    }
+}
+
+/// The user's own command, once for each backup that it could mean.
+fn commands(words: impl Iterator<Item = String>, sets: &BTreeMap<String, String>) -> String {
+    let words = Vec::from_iter(words.map(|word| quoted(&word))).join(" ");
+    let lines = sets.iter();
+    let lines = lines.map(|(set, what)| format!("  # {what}\n  swarmlet {words} --set {set}"));
+    format!(
+        "several backups could be meant, so nothing has changed. Choose one:\n{}",
+        Vec::from_iter(lines).join("\n")
+    )
+}
+
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@,".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+fn choose(sets: BTreeMap<String, String>) -> Result<String> {
+    eprintln!("Several backups could be meant:");
+    for (what, number) in sets.values().zip(1..) {
+        eprintln!("  {number}: {what}");
+    }
+    eprint!("Type the number of a backup: ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    let mut numbered = sets.into_keys().zip(1_usize..);
+    let chosen = numbered.find(|(_, number)| answer.trim().parse() == Ok(*number));
+    Ok(chosen
+        .context("no backup was chosen; nothing has changed")?
+        .0)
+}
+
+type Source = Pin<Box<dyn AsyncRead>>;
+
+/// Also returns whether opening it again gives the same bytes.
+async fn open(path: &str) -> Result<(Source, bool)> {
+    if path == "-" {
+        ensure!(!io::stdin().is_terminal(), "standard input is a terminal");
+        return Ok((Box::pin(tokio::io::stdin()), false));
+    }
+    let file = File::open(path).await?;
+    let found = file.metadata().await?;
+    ensure!(
+        !found.is_dir(),
+        "it is a directory: name a backup, or pack the files with `tar -C {path} -cf FILE .`"
+    );
+    Ok((Box::pin(file), found.is_file()))
+}
+
+/// Fails only if the source does. If the manager takes no more, it says why.
+async fn upload(mut source: Source, to: &Outlet) -> io::Result<()> {
+    let mut body = to.body();
+    loop {
+        let mut data = Vec::with_capacity(256 << 10);
+        if source.read_buf(&mut data).await? == 0 {
+            let _refused = body.finish().await;
+            return Ok(());
+        }
+        if body.send(data.into()).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_choice_is_a_command_to_copy() {
+        let words = ["volume", "restore", "db", "--load-with", "sh -c 'x'"].map(str::to_owned);
+        let sets = [("1Z", "lost"), ("2Z", "empty")].map(|(set, what)| (set.into(), what.into()));
+        let expected = r"Choose one:
+  # lost
+  swarmlet volume restore db --load-with 'sh -c '\''x'\''' --set 1Z
+  # empty
+  swarmlet volume restore db --load-with 'sh -c '\''x'\''' --set 2Z";
+        assert!(commands(words.into_iter(), &sets.into()).ends_with(expected));
+    }
+}

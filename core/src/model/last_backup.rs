@@ -1,0 +1,51 @@
+//! What the cluster remembers about the newest backup of a volume.
+
+use serde::Serialize;
+
+use super::Timestamp;
+
+/// The newest backup of a volume's present data, made by a command or by the schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LastBackup {
+    /// When it was begun.
+    pub at: Timestamp,
+    /// Its object; empty for a file on the user's computer.
+    pub location: String,
+    /// Its stored size.
+    pub bytes: u64,
+    /// Whether it is the output of a command. The sizes of dumps and of files cannot be compared.
+    #[serde(rename = "Dump")]
+    pub is_dump: bool,
+    /// The size of the backup before it, if this one [has shrunk](Self::has_shrunk).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shrunk_from: Option<u64>,
+}
+
+/// Records a backup that was stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupNote {
+    /// The volume's name.
+    pub volume: String,
+    /// The [data](super::Volume::data) that the backup has.
+    pub data: Timestamp,
+    /// The backup.
+    pub backup: LastBackup,
+}
+
+impl LastBackup {
+    /// Whether a backup has less than half the size of an earlier one, so that data may be missing.
+    #[must_use]
+    pub fn has_shrunk(earlier_bytes: u64, bytes: u64) -> bool {
+        bytes.saturating_mul(2) < earlier_bytes
+    }
+
+    /// Compares it with the backup before it.
+    #[must_use]
+    pub fn following(mut self, earlier: Option<&Self>) -> Self {
+        let earlier = earlier.filter(|it| it.is_dump == self.is_dump);
+        let bytes = earlier.map(|it| it.bytes);
+        self.shrunk_from = bytes.filter(|&bytes| Self::has_shrunk(bytes, self.bytes));
+        self
+    }
+}

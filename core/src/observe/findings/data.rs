@@ -1,0 +1,152 @@
+//! Volumes, their backups, and stored images.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::FindingLevel::{self, Problem, Warning};
+use super::{BACKUP, Finding, counted};
+use crate::model::{BackupSchedule, Operation, Task, Timestamp, Volume};
+use crate::moment::ago;
+use crate::state::State;
+use crate::volumes::{self, Presence, presence};
+use crate::{backup_schedule, images};
+
+const BACKUPS: &str = "backups";
+const MISSING: &str = "volume-missing";
+const IN_DOUBT: &str = "volume-in-doubt";
+
+/// The time for a node to report a volume that a restore or a move has given it.
+const REPORTING: Duration = Duration::from_secs(60);
+
+/// The time for a set that makes up for missed ones, as after a restore of the cluster, unless the interval is shorter.
+const CATCHING_UP: Duration = Duration::from_secs(1800);
+
+pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
+    let members = state.tasks().filter(|task| task.is_member());
+    let in_use: BTreeSet<String> = members.flat_map(Task::plain_volumes).collect();
+    let mut found = Vec::new();
+    for volume in state.volumes().filter(|it| !it.is_per_node) {
+        found.extend(absent(state, volume, &in_use, now));
+        found.extend(shrunk(volume));
+    }
+    if let Some(schedule) = state.backup_schedule() {
+        found.push(age(schedule, now));
+        found.extend(failing(schedule));
+        found.extend(unmarked(state, &in_use));
+    }
+    found.extend(images::problems(state).iter().map(|problem| {
+        let (text, remedy) = problem.split_once(": ").unwrap_or((problem, ""));
+        Problem.of("images", text, remedy)
+    }));
+    found
+}
+
+/// The node of a volume does not have the data that the record names.
+fn absent(
+    state: &State,
+    volume: &Volume,
+    in_use: &BTreeSet<String>,
+    now: Timestamp,
+) -> Vec<Finding> {
+    let (name, host) = (&volume.name, &volume.hostname);
+    let unclear = || {
+        [MISSING, IN_DOUBT]
+            .map(|kind| Finding::unclear(kind, name))
+            .to_vec()
+    };
+    let restore = || volumes::remedy(state, name, None);
+    let is_exchanged = |it: &Operation| {
+        let is_recent = it.is_active() || now.since(it.since) < REPORTING;
+        is_recent && it.kind.stops_tasks() && it.target.is_some() && it.volumes.contains(name)
+    };
+    let (kind, what, remedy) = match presence(state, volume) {
+        Presence::Present => return Vec::new(),
+        Presence::Unknown => return unclear(),
+        _ if state.operations().any(is_exchanged) => return unclear(),
+        Presence::Replaced if volume.identity.as_deref() == Some(Volume::LOST) => (
+            IN_DOUBT,
+            "is in doubt: it may be outdated",
+            format!(
+                "compare the copies (`swarmlet volume ls --copies`), scale its services to 0, and run `swarmlet volume use {name} {}`",
+                volumes::newer_host(state, volume).unwrap_or("NODE")
+            ),
+        ),
+        // Users delete the volumes of removed services with the engine's commands.
+        _ if !in_use.contains(name) => return unclear(),
+        Presence::Missing => (MISSING, "no longer exists", restore()),
+        Presence::Replaced => (MISSING, "was removed and created again", restore()),
+    };
+    let found = Warning.of(
+        "volumes",
+        format!("volume {name} on {host} {what}"),
+        &remedy,
+    );
+    vec![found.posted(kind, name, Some(now))]
+}
+
+fn shrunk(volume: &Volume) -> Option<Finding> {
+    let (name, backup) = (&volume.name, volume.last_backup.as_ref()?);
+    let (before, bytes) = (backup.shrunk_from?, backup.bytes);
+    let found = Warning.of(
+        BACKUPS,
+        format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),
+        "check the data and the dump command; `swarmlet cluster backups ls` lists earlier backups",
+    );
+    let found = found.posted("backup-shrunk", &format!("volume {name}"), Some(backup.at));
+    Some(found.numbered(backup.at.0))
+}
+
+fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
+    let place = &schedule.destination;
+    let age = |time| ago(now.since(time)).to_lowercase();
+    let text = match &schedule.last_good {
+        Some(good) => format!("the last complete set in {place} is {} old", age(good.set)),
+        None => format!("{place} has no complete set yet"),
+    };
+    if !schedule.is_overdue(now) {
+        return FindingLevel::Ok.of(BACKUPS, text, "");
+    }
+    let patience = CATCHING_UP.min(schedule.interval);
+    let from = match schedule.failures {
+        0 => schedule.open.map(|open| open.after(patience)),
+        _ => Some(now),
+    };
+    let found = Warning.of(
+        BACKUPS,
+        format!("backups are overdue: {text}"),
+        "`swarmlet volume ls` shows a backup in progress, and `swarmlet cluster backups run` what fails",
+    );
+    found.posted("backup-overdue", "cluster", from)
+}
+
+/// The attempt itself reports each part that has failed. Those incidents last as long as this finding.
+fn failing(schedule: &BackupSchedule) -> Option<Finding> {
+    let failure = schedule
+        .last_failure
+        .as_ref()
+        .filter(|_| schedule.failures > 0)?;
+    let attempts = counted(schedule.failures, "attempt");
+    let found = Warning.of(
+        BACKUPS,
+        format!(
+            "{attempts} failed, last at {}: {}",
+            failure.at, failure.reason
+        ),
+        "remove the cause, then run `swarmlet cluster backups run`",
+    );
+    Some(found.posted(BACKUP, "cluster", None))
+}
+
+fn unmarked(state: &State, in_use: &BTreeSet<String>) -> Option<Finding> {
+    let marked = backup_schedule::marked(state);
+    let names = state.volumes().map(|volume| volume.name.as_str());
+    let names =
+        Vec::from_iter(names.filter(|it| in_use.contains(*it) && !marked.contains_key(*it)));
+    (!names.is_empty()).then(|| {
+        Warning.of(
+            BACKUPS,
+            format!("these volumes are in use, but not backed up: {}", names.join(", ")),
+            "add `x-backup: true` to a volume in its Compose file, or the label swarmlet.backup.VOLUME=files to its service",
+        )
+    })
+}

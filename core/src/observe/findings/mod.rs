@@ -1,0 +1,178 @@
+//! The one list of what is wrong with a cluster. `doctor` prints it, and [`notifications`](crate::notifications) post
+//! its changes.
+//!
+//! # Invariants
+//!
+//! - [`all`] reads only the state and the time, so every leader has the same list.
+//! - A finding stays in the list until it is known to be over. Meanwhile its level may be [`FindingLevel::Unclear`]: a
+//!   lost node is unknown, or a service that was down is starting.
+//! - What also happens in a healthy cluster, such as the stop for a backup, is posted only if it lasts.
+
+mod data;
+mod nodes;
+mod ports;
+mod services;
+#[cfg(test)]
+mod tests;
+
+use crate::certificates;
+use crate::model::{NodeId, Notifier, Timestamp};
+use crate::state::State;
+pub use nodes::of_problem;
+
+/// The kinds that other modules name. Receivers of notifications compare all kinds, so none may change.
+pub(super) const BACKUP: &str = "backup-failed";
+pub(super) const JOB: &str = "job-failed";
+pub(super) const NODE: &str = "node-lost";
+pub(super) const DISK: &str = "disk-full";
+pub(super) const NODE_PROBLEM: &str = "node-problem";
+const CERTIFICATE: &str = "certificate-failed";
+
+/// An authority that misses a request or two is no news.
+const INTERRUPTIONS: u32 = 3;
+
+/// The result of one check of one object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// How bad it is.
+    pub level: FindingLevel,
+    /// What was checked, as `doctor` names it: `services`.
+    pub check: String,
+    /// A sentence that names the object. It may contain text from outside.
+    pub text: String,
+    /// What a user can do; it may be empty.
+    pub remedy: String,
+    /// The node that has it among its problems.
+    pub node: Option<NodeId>,
+    /// The kind of its notification: `crash-loop`. Empty if it never has one.
+    pub kind: String,
+    /// With the kind, it identifies the finding over time.
+    pub subject: String,
+    /// Tells one failure of the object from the next, even if the finding does not end in between.
+    pub occurrence: String,
+    /// When it becomes worth a notification; `None` if it does not in its present form.
+    pub posted_from: Option<Timestamp>,
+}
+
+/// How bad a finding is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FindingLevel {
+    /// The check has passed.
+    Ok,
+    /// There is nothing to show, but an earlier failure is not known to be over.
+    Unclear,
+    /// It needs attention. Trouble of services and volumes is never more, because scripts check hosts with `doctor`.
+    Warning,
+    /// It makes `doctor` fail.
+    Problem,
+}
+
+/// The findings of a cluster.
+#[must_use]
+pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
+    let mut found = nodes::find(state);
+    for service in state.services().filter(|it| it.spec.one_off.is_none()) {
+        found.extend(ports::closed(state, service, now));
+        found.extend(services::find(state, service, now));
+        found.extend(ports::private(state, service));
+    }
+    found.extend(data::find(state, now));
+    let names = certificates::wanted(state).into_iter();
+    found.extend(names.filter_map(|name| certificate(state, name, now)));
+    if let Some(notifier) = state.notifier() {
+        found.extend(delivery(notifier).into_iter().chain(ping(notifier)));
+    }
+    found
+}
+
+impl FindingLevel {
+    /// A finding of this level, without a notification.
+    pub(super) fn of(self, check: &str, text: impl Into<String>, remedy: &str) -> Finding {
+        Finding {
+            level: self,
+            check: check.to_owned(),
+            text: text.into(),
+            remedy: remedy.to_owned(),
+            node: None,
+            kind: String::new(),
+            subject: String::new(),
+            occurrence: "lasting".to_owned(),
+            posted_from: None,
+        }
+    }
+}
+
+impl Finding {
+    fn unclear(kind: &str, subject: &str) -> Self {
+        FindingLevel::Unclear
+            .of("", "", "")
+            .posted(kind, subject, None)
+    }
+
+    pub(super) fn posted(self, kind: &str, subject: &str, posted_from: Option<Timestamp>) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            subject: subject.to_owned(),
+            posted_from,
+            ..self
+        }
+    }
+
+    pub(super) fn numbered(self, occurrence: impl ToString) -> Self {
+        Self {
+            occurrence: occurrence.to_string(),
+            ..self
+        }
+    }
+}
+
+fn certificate(state: &State, name: &str, now: Timestamp) -> Option<Finding> {
+    let record = state.certificate(name)?;
+    let failure = record.failure.as_ref()?;
+    if failure.refusals == 0 && failure.interruptions < INTERRUPTIONS {
+        return Some(Finding::unclear(CERTIFICATE, name));
+    }
+    let what = match &record.issued {
+        Some(issued) => format!("expires at {}, and cannot be renewed", issued.not_after),
+        None => "cannot be obtained".to_owned(),
+    };
+    let text = format!("the certificate of {name} {what}: {}", failure.reason);
+    let found = FindingLevel::Warning.of(
+        "certificates",
+        text,
+        "remove the cause; the leader tries again",
+    );
+    Some(found.posted(CERTIFICATE, name, Some(now)))
+}
+
+fn delivery(notifier: &Notifier) -> Option<Finding> {
+    let (error, waiting, lost) = (&notifier.error, notifier.waiting(), notifier.lost);
+    notifier.is_on().then(|| match (error.is_empty(), lost) {
+        (true, 0) => FindingLevel::Ok.of("notify", "notifications are on", ""),
+        (true, _) => FindingLevel::Warning.of(
+            "notify",
+            format!("{} could not be delivered", counted(lost, "notification")),
+            "read `swarmlet events`; the next notification ends this warning",
+        ),
+        (false, _) => FindingLevel::Problem.of(
+            "notify",
+            format!("notifications are not delivered ({waiting} waiting, {lost} given up): {error}"),
+            "repair the receiver or set another URL, then run `swarmlet cluster update --notify-test`",
+        ),
+    })
+}
+
+fn ping(notifier: &Notifier) -> Option<Finding> {
+    Some(match notifier.ping.as_ref()?.error.as_str() {
+        "" => FindingLevel::Ok.of("notify", "pings are on", ""),
+        error => FindingLevel::Warning.of(
+            "notify",
+            format!("the last ping was not delivered: {error}"),
+            "repair the receiver, or set another URL with `swarmlet cluster update --notify-ping`",
+        ),
+    })
+}
+
+fn counted(count: u32, word: &str) -> String {
+    format!("{count} {word}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,95 @@
+//! Nodes that are not ready, and the problems of nodes.
+
+use std::time::Duration;
+
+use super::FindingLevel::{Problem, Warning};
+use super::{CERTIFICATE, DISK, Finding, NODE, NODE_PROBLEM};
+use crate::model::{
+    self, Availability, Impairment, Node, NodeState, Place, ProblemKind, RuntimeKind,
+};
+use crate::state::State;
+use crate::{diagnosis, liveness};
+
+/// An engine or a daemon restarts in less time.
+const GRACE: Duration = Duration::from_secs(60);
+
+pub(super) fn find(state: &State) -> Vec<Finding> {
+    let mut nodes: Vec<&Node> = state.nodes().collect();
+    // Of two lost nodes with one name, notifications take the last one.
+    nodes.sort_by_key(|node| node.status.since);
+    let mut found = Vec::new();
+    for node in nodes {
+        found.extend(absent(node).into_iter().chain(network(node)));
+        let problems = node.problems.iter();
+        found.extend(problems.map(|it| of_problem(&diagnosis::place(node), it)));
+    }
+    found
+}
+
+/// The finding for a problem of a node. A node without a session knows problems that the state lacks.
+#[must_use]
+pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
+    let (host, kind) = (&at.hostname, &problem.kind);
+    let mut found = Problem.of(kind.name(), kind.what(at), &kind.remedy(at));
+    found.node = Some(at.node.clone());
+    let (at_once, later) = (Some(problem.since), Some(problem.since.after(GRACE)));
+    match kind {
+        ProblemKind::Disk { path, .. } => found.posted(DISK, &format!("{host} {path}"), at_once),
+        ProblemKind::Impaired(it) if it.duty == "renew" => {
+            found.posted(CERTIFICATE, &format!("node {host}"), at_once)
+        }
+        ProblemKind::Impaired(it) => {
+            // The proxy and the relay forward these connections.
+            if it.duty == Impairment::KERNEL_PATH {
+                found.level = Warning;
+            }
+            found.posted(NODE_PROBLEM, &format!("{host} {}", it.duty), later)
+        }
+        // The first two explain the loss of a node, which is posted. The third only costs speed.
+        ProblemKind::Silent
+        | ProblemKind::CutOff { .. }
+        | ProblemKind::Closed {
+            instead: Some(_), ..
+        } => found,
+        _ => found.posted(NODE_PROBLEM, &format!("{host} {}", kind.name()), later),
+    }
+}
+
+/// A node that was drained, has left or has announced its end is not posted.
+fn absent(node: &Node) -> Option<Finding> {
+    let status = Some(&node.status).filter(|it| it.state != NodeState::Ready)?;
+    let is_planned = node.spec.availability == Availability::Drain
+        || node.noticed().is_some()
+        || status.message == liveness::HAS_LEFT;
+    let from = (status.state == NodeState::Down && !is_planned).then_some(status.since);
+    let found = Problem.of(
+        "nodes",
+        format!(
+            "{} is {}: {}",
+            diagnosis::place(node),
+            status.state,
+            status.message
+        ),
+        "start the host and its daemon, or remove the node (swarmlet node rm)",
+    );
+    let found = found.posted(NODE, &node.description.hostname, from);
+    Some(found.numbered(status.since.0))
+}
+
+/// Nodes of version 0.1 report no impairments, and a node with a loopback address is not meant to have a network.
+fn network(node: &Node) -> Option<Finding> {
+    let mut kinds = node.problems.iter().map(|it| &it.kind);
+    let is_known =
+        kinds.any(|it| matches!(it, ProblemKind::Impaired(it) if it.duty == Impairment::NETWORK));
+    let problem = &node.description.network_problem;
+    (!is_known && !problem.is_empty() && node.description.runtime == RuntimeKind::Docker).then(
+        || {
+            let at = diagnosis::place(node);
+            Warning.of(
+                "network",
+                format!("the containers on {at} do not reach all others by name: {problem}"),
+                "solve the problem, then restart the daemon (systemctl restart swarmlet)",
+            )
+        },
+    )
+}

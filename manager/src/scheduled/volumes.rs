@@ -1,0 +1,142 @@
+//! The volumes of one attempt. Dumps run side by side, so that one that hangs delays no other volume.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use swarmlet_core::backup_schedule::marked;
+use swarmlet_core::backup_sets::{BackupSet, Item};
+use swarmlet_core::model::{BackupMethod, Dump, Node};
+use swarmlet_core::operations::{companions, running_user};
+use swarmlet_core::state::State;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::attempt::{Attempt, Failure};
+use crate::cluster_backup;
+use crate::volumes::{VolumeBackup, VolumeError, VolumeRestore};
+
+/// How long a volume may be busy before its backup begins. The operation of a dead leader ends after 15 s, and its tasks
+/// then start again.
+const BUSY_WAIT: Duration = Duration::from_secs(60);
+
+/// The time limit for one volume, unless the interval is longer. A dump that never ends must not end all backups.
+const VOLUME_LIMIT: Duration = Duration::from_secs(6 * 3600);
+
+/// The same for its verification, for which the next set waits.
+const REHEARSAL_LIMIT: Duration = Duration::from_secs(3600);
+
+/// Each dump needs a part of an upload and a compressor in the leader's memory.
+const DUMPS_AT_ONCE: usize = 4;
+
+impl Attempt<'_> {
+    /// Stores the marked volumes that the set lacks, and returns the failures.
+    pub(super) async fn volumes(&self, known: Option<&BackupSet>) -> Vec<(String, String)> {
+        let state = self.raft.state();
+        let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+        for (name, method) in marked(&state) {
+            if known.is_some_and(|set| set.items.contains_key(&Item::Volume(name.clone()))) {
+                continue;
+            }
+            let group = companions(&state, &name).into_iter().min();
+            let (dumps, copies) = groups.entry(group).or_default();
+            match method {
+                BackupMethod::Dump(dump) => dumps.push((name, Some(dump))),
+                BackupMethod::Files => copies.push((name, None)),
+            }
+        }
+        drop(state);
+        // Only one service at a time stops for a copy.
+        let turns = &(Semaphore::new(DUMPS_AT_ONCE), Semaphore::new(1));
+        let one = move |(name, dump): (String, Option<Dump>)| async move {
+            let turn = if dump.is_some() { &turns.0 } else { &turns.1 };
+            let error = self.volume(&name, dump, turn, known).await.err()?;
+            Some((format!("volume {name}"), error.to_string()))
+        };
+        // Dumps come first in their group, because a copy of files restarts the tasks that they need.
+        let groups = groups.into_values().map(move |(dumps, copies)| async move {
+            let mut failures = join_all(dumps.into_iter().map(one)).await;
+            failures.extend(join_all(copies.into_iter().map(one)).await);
+            failures
+        });
+        let failures = join_all(groups).await;
+        failures.into_iter().flatten().flatten().collect()
+    }
+
+    async fn volume(
+        &self,
+        name: &str,
+        dump: Option<Dump>,
+        turn: &Semaphore,
+        known: Option<&BackupSet>,
+    ) -> Result<(), Failure> {
+        let is_free = |state: &State| {
+            let node = state.volume(name).and_then(|it| state.node(&it.node));
+            let may_start = dump.is_some() && node.is_some_and(Node::is_ready);
+            state.operation_on(name).is_none() && (!may_start || running_user(state, name).is_ok())
+        };
+        let mut states = self.raft.watch_state();
+        // After the time limit, the backup says what is in its way.
+        drop(timeout(BUSY_WAIT, states.wait_for(|state| is_free(state))).await);
+        // An earlier attempt may have had other data.
+        if let Some(set) = known {
+            for item in set.items.keys() {
+                if matches!(item, Item::Data(of, _) if of == name) {
+                    self.store.delete(&self.place_of(item)).await?;
+                }
+            }
+        }
+        let request = VolumeBackup {
+            dump,
+            stall: VolumeBackup::STALL.min(self.schedule.interval),
+            ..VolumeBackup::of(name)
+        };
+        let (_turn, set) = (turn.acquire().await?, self.location());
+        let done = self
+            .limited(
+                VOLUME_LIMIT,
+                self.volumes.store(&request, &self.store, &set),
+            )
+            .await?;
+        tracing::info!(place = done.location, "{}", done.summary);
+        for warning in done.warnings {
+            tracing::warn!(volume = name, "{warning}");
+        }
+        Ok(())
+    }
+
+    /// Rehearses the restore of each volume of a set, and returns the failures.
+    pub(super) async fn verify(&self, set: &BackupSet) -> Vec<(String, String)> {
+        let mut failures = Vec::new();
+        for item in set.items.keys() {
+            let Some(name) = item.volume() else { continue };
+            let request = VolumeRestore {
+                is_rehearsal: true,
+                ..VolumeRestore::of(name)
+            };
+            let rehearsal = async {
+                let key = cluster_backup::key(&self.raft.state())?;
+                let download = self.store.get(&self.place_of(item)).await?.blocking();
+                self.volumes.restore(&request, &key, download).await
+            };
+            match self.limited(REHEARSAL_LIMIT, rehearsal).await {
+                Ok(done) => tracing::info!("{}", done.summary),
+                Err(error) => failures.push((
+                    format!("volume {name}"),
+                    format!("it is stored, but could not be verified, so old sets stay: {error}"),
+                )),
+            }
+        }
+        failures
+    }
+
+    async fn limited<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = Result<T, VolumeError>>,
+    ) -> Result<T, Failure> {
+        let limit = limit.max(self.schedule.interval);
+        let late = |_| format!("it did not end within {} h", limit.as_secs() / 3600);
+        Ok(timeout(limit, Box::pin(work)).await.map_err(late)??)
+    }
+}

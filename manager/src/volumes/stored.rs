@@ -1,0 +1,192 @@
+//! The backups of volumes in buckets and directories: stores them, and finds the one that a user means.
+
+use std::collections::BTreeMap;
+
+use swarmlet_aws::store::{Store, StoreError};
+use swarmlet_core::backup_sets::{self, Content, History, Item, Saved};
+use swarmlet_core::command::Command;
+use swarmlet_core::model::{BackupNote, LastBackup, Location, Operation};
+use swarmlet_core::operations::plan_question;
+use swarmlet_core::schema;
+use swarmlet_proto::v1;
+use swarmlet_proto::v1::volume_progress::Kind;
+
+use super::driver::new_operation;
+use super::{Result, VolumeBackup, VolumeDone, VolumeError, Volumes, failed, size};
+
+impl Volumes {
+    /// Backs a volume up into a set, or into the object `….backup`.
+    pub(crate) async fn store(
+        &self,
+        request: &VolumeBackup,
+        store: &Store,
+        place: &Location,
+    ) -> Result<VolumeDone> {
+        let (name, key) = (&request.name, (self.key)(&self.raft.state())?);
+        let set = Some(place).filter(|it| !backup_sets::names_object(it));
+        let item = Item::Volume(name.clone()).name();
+        let location = set.map_or(place.clone(), |set| set.join(&item));
+        let upload = store.put(&location).await?.blocking();
+        let (upload, mut note, mut done) = self.back_up(request, &key, upload).await?;
+        if let Some(set) = set {
+            let (data, is_dump) = (note.data, note.backup.is_dump);
+            let item = Item::Data(name.clone(), Content { data, is_dump });
+            store.put(&set.join(&item.name())).await?.finish().await?;
+        }
+        upload.into_inner().finish().await?;
+        note.backup.location = location.to_string();
+        done.location = location.to_string();
+        self.record(note, &mut done).await;
+        Ok(done)
+    }
+
+    /// Tells the cluster about a backup that is stored, and the user if it has shrunk.
+    pub(super) async fn record(&self, mut note: BackupNote, done: &mut VolumeDone) {
+        let state = self.raft.state();
+        let volume = state
+            .volume(&note.volume)
+            .filter(|it| it.data() == note.data);
+        note.backup = note
+            .backup
+            .following(volume.and_then(|it| it.last_backup.as_ref()));
+        done.warnings.extend(note.backup.shrunk_from.map(|earlier| {
+            let (now, earlier) = (size(note.backup.bytes), size(earlier));
+            format!("this backup has {now}, and the one before had {earlier}: check that no data is missing")
+        }));
+        if schema::tracks_data(&state)
+            && let Err(error) = self.commit(Command::NoteBackup(Box::new(note))).await
+        {
+            tracing::warn!(%error, "cannot record the time of a backup");
+        }
+    }
+
+    /// The backups of a volume below a prefix. Among several clusters, this one is meant.
+    pub(crate) async fn history(
+        &self,
+        store: &Store,
+        prefix: &Location,
+        name: &str,
+    ) -> Result<History> {
+        let (sets, state) = (store.sets(prefix).await?, self.raft.state());
+        let own = state.cluster().map(|cluster| &cluster.id);
+        let newest = backup_sets::newest(prefix, &sets, &Item::Volume(name.to_owned()), own);
+        let cluster = &newest.map_err(failed)?.cluster;
+        Ok(History::new(&sets, cluster, name, state.volume(name)))
+    }
+
+    /// The backup below a prefix that a request means, with the reasons to doubt it.
+    pub(super) async fn choose(
+        &self,
+        store: &Store,
+        prefix: &Location,
+        asked: &v1::RestoreVolumeRequest,
+    ) -> Result<(Location, Vec<String>)> {
+        let history = self.history(store, prefix, &asked.name).await?;
+        let mut candidates = history.candidates();
+        // A script that names the prefix has always got the newest backup, and now also gets a warning.
+        if asked.location.as_deref() == Some("") {
+            let larger = candidates.iter().filter_map(|it| history.larger_than(it));
+            candidates.extend(Vec::from_iter(larger));
+        }
+        let saved = match (&asked.set, &candidates[..]) {
+            (Some(set), _) => named(&history, set, prefix)?,
+            (None, [only]) => *only,
+            (None, several) => {
+                // A rehearsal loses nothing, and is about the data in use.
+                let present = history.of_present_data().filter(|_| asked.is_rehearsal);
+                present.ok_or_else(|| undecided(&history, several, asked))?
+            }
+        };
+        self.tell(Kind::Set(saved.set_name()));
+        let warning = history.larger_than(saved).map(|larger| {
+            format!(
+                "This backup has {}, less than half of an earlier one ({}). If data is missing, take that one with \
+                 --set {}.",
+                size(saved.bytes),
+                size(larger.bytes),
+                larger.set_name()
+            )
+        });
+        let state = self.raft.state();
+        let last = state
+            .volume(&asked.name)
+            .and_then(|it| it.last_backup.as_ref());
+        let is_elsewhere =
+            |it: &&LastBackup| !it.location.starts_with(&prefix.join("").to_string());
+        let newer = last
+            .filter(|it| asked.set.is_none() && it.at > saved.set)
+            .filter(is_elsewhere);
+        let newer = newer.map(|it| {
+            let place = Some(&*it.location).filter(|it| !it.is_empty());
+            format!(
+                "A newer backup, from {}, is in {}.",
+                it.at,
+                place.unwrap_or("a file")
+            )
+        });
+        Ok((
+            saved.location.clone(),
+            warning.into_iter().chain(newer).collect(),
+        ))
+    }
+
+    /// Keeps the schedule from removing the sets about which a user is asked.
+    pub(super) async fn keep_sets(&self) -> Result<()> {
+        if schema::tracks_data(&self.raft.state()) {
+            drop(
+                self.begin(new_operation(plan_question(), Operation::MAX_STOP)?)
+                    .await?,
+            );
+        }
+        Ok(())
+    }
+}
+
+/// `set` is the name of a set, or its location as `cluster backups ls` prints it.
+fn named<'a>(history: &'a History, set: &str, prefix: &Location) -> Result<&'a Saved> {
+    let name = set.trim_end_matches('/').rsplit('/').next().unwrap_or(set);
+    history
+        .all()
+        .find(|it| it.set_name() == name)
+        .ok_or_else(|| {
+            let newest: Vec<String> = history.all().take(5).map(Saved::set_name).collect();
+            failed(format_args!(
+                "{prefix} has no set {name:?} with this volume; the newest ones are {}",
+                newest.join(", ")
+            ))
+        })
+}
+
+fn undecided(
+    history: &History,
+    several: &[&Saved],
+    asked: &v1::RestoreVolumeRequest,
+) -> VolumeError {
+    let describe = |saved: &Saved| {
+        let whose = match history.is_present(saved) {
+            true => format!("the data that the volume has had since {}", saved.data),
+            false => "data that the volume had before".to_owned(),
+        };
+        let shrunk = history
+            .larger_than(saved)
+            .map_or("", |_| "; it has shrunk to less than half");
+        format!("{} from {}, {whose}{shrunk}", size(saved.bytes), saved.set)
+    };
+    if asked.can_choose {
+        let sets = several.iter().map(|it| (it.set_name(), describe(it)));
+        return VolumeError::Undecided(sets.collect::<BTreeMap<_, _>>());
+    }
+    let objects = several
+        .iter()
+        .map(|it| format!("{} ({})", it.location, describe(it)));
+    failed(format_args!(
+        "its backups have different data, so name one of them: {}",
+        objects.collect::<Vec<_>>().join("; ")
+    ))
+}
+
+impl From<StoreError> for VolumeError {
+    fn from(error: StoreError) -> Self {
+        failed(error)
+    }
+}
