@@ -25,7 +25,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{Availability, Node, NodeId, Volume};
+use crate::model::{Availability, Node, NodeId, NoticeKind, Volume};
 use crate::notices;
 use crate::operations::plan_move;
 use crate::state::State;
@@ -143,7 +143,6 @@ mod tests {
 
     use super::*;
     use crate::command::Command;
-    use crate::model::NoticeKind;
     use crate::model::{Notice, Operation, OperationId, TaskState};
     use crate::notices::announced;
     use crate::testing::{World, node_id, spec, volume};
