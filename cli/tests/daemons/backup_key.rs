@@ -24,7 +24,8 @@ fn restore(cluster: &Cluster, node: usize, place: &str, key: &str) -> Output {
 
 /// Lets a node join as a new instance of the fake's group, and returns its id.
 fn launch(cluster: &Cluster, aws: &FakeAws, node: usize) -> String {
-    let id = aws.account().launch(Cluster::ip(node), 'a');
+    // The connections of all nodes come from the first address.
+    let id = aws.account().launch(Cluster::ip(0), 'a');
     let line = words("join --aws prod --restore-from s3://shop/prod --wait-timeout 20s");
     let mut command = cluster.command_of(PROGRAM.as_ref(), node, &line);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
