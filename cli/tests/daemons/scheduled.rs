@@ -20,6 +20,7 @@ pub(crate) fn start(managers: usize) -> (Cluster, FakeAws) {
             ("AWS_ACCESS_KEY_ID", "AKIA"),
             ("AWS_SECRET_ACCESS_KEY", "secret/AKIA"),
             ("AWS_SESSION_TOKEN", ""),
+            ("SWARMLET_S3_PART_MIB", "8"),
             ("AWS_EC2_METADATA_DISABLED", "true"),
         ]);
         let output = Output::of(&mut command);
@@ -227,16 +228,14 @@ fn the_time_of_day_and_rehearsals_stay_until_they_are_removed() {
         next.ends_with("T18:30:00.000Z") && found["Verifies"] == true,
         "{found}"
     );
-    cluster.refused(
+    let said = cluster.fails(0, 1, &words("cluster update --backup-interval 5h"));
+    assert!(said.contains("no fixed time of day"), "{said}");
+    let said = cluster.fails(
         0,
-        &words("cluster update --backup-interval 5h"),
-        "no fixed time of day",
-    );
-    cluster.refused(
-        0,
+        1,
         &words("cluster update --backup-to none --backup-verify"),
-        "leave out",
     );
+    assert!(said.contains("leave out"), "{said}");
     let found = update("--backup-at none --backup-verify=false");
     assert!(
         found["At"].is_null() && found["Verifies"] == false,
