@@ -150,3 +150,43 @@ fn backups(page: &mut Page, state: &State, now: Timestamp) {
         page.gauge("backup_failures", help, schedule.failures);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use swarmlet_core::model::{LastBackup, NodeId, Version};
+
+    use super::*;
+
+    #[test]
+    fn only_a_volume_with_a_backup_has_an_age() {
+        let volume = |name: &str, last_backup| Volume {
+            name: name.to_owned(),
+            version: Version(1),
+            created_at: Timestamp(0),
+            node: NodeId::from_random(1),
+            hostname: String::new(),
+            is_per_node: false,
+            identity: None,
+            data_since: None,
+            last_backup,
+        };
+        let backup = LastBackup {
+            at: Timestamp(1000),
+            bytes: 20,
+            ..LastBackup::default()
+        };
+        let volumes = vec![volume("a", Some(backup)), volume("b", None)];
+        let (mut page, state) = (Page::new(), State::default().with_volumes(volumes));
+        backups(&mut page, &state, Timestamp(61_000));
+        let text = page.text().unwrap();
+        let mut lines = Vec::from_iter(text.lines().filter(|it| !it.starts_with('#')));
+        lines.sort_unstable();
+        let expected = [
+            r#"swarmlet_volume_backup_age_seconds{volume="a"} 60"#,
+            r#"swarmlet_volume_backup_bytes{volume="a"} 20"#,
+            r#"swarmlet_volume_has_backup{volume="a"} 1"#,
+            r#"swarmlet_volume_has_backup{volume="b"} 0"#,
+        ];
+        assert_eq!(lines, expected);
+    }
+}

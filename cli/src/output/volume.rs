@@ -284,7 +284,7 @@ mod tests {
         });
         let shown = users(|_| {}).shown(data);
         assert_eq!(shown.cells()[5], "2 hours ago");
-        let line = "Backup:    2 hours ago, 20 B in s3://shop/data.backup\n";
+        let line = "Backup:    2 hours ago, 20B in s3://shop/data.backup\n";
         assert!(shown.to_string().ends_with(line), "{shown}");
         let json = serde_json::to_value(&shown).unwrap();
         assert_eq!(json["LastBackupAgeSeconds"], 7200);

@@ -307,9 +307,12 @@ fn slow_pings_continue_with_a_new_leader_and_end_with_the_quorum() {
     };
     reach(2);
     doctor_says(&cluster, "pings are on");
-    cluster.refused(1, &words("cluster update --notify-test"), "are off");
+    let said = cluster.fails(1, 1, &words("cluster update --notify-test"));
+    assert!(said.contains("are off"), "{said}");
     cluster.kill_daemon(0);
     reach(3);
+    std::thread::sleep(Duration::from_secs(50));
+    reach(4);
 
     let nodes = cluster.ok(1, &words("node ls")).stdout;
     let leads = |line: &str| line.contains("host2") && line.contains("Leader");

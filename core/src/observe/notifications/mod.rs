@@ -173,6 +173,8 @@ pub fn observe(notifier: &mut Notifier, state: &State, events: &[Event], now: Ti
 /// Whether an incident is not over as long as this finding exists.
 fn sustains(finding: &Finding, incident: &Incident) -> bool {
     match (&*finding.kind, &*incident.kind) {
+        // A set is complete without a lost image.
+        (_, BACKUP) if incident.subject == "images" => finding.check == "images",
         (BACKUP, BACKUP) => true,
         // A lost node reports no problems.
         (NODE, DISK | NODE_PROBLEM) => {

@@ -214,6 +214,19 @@ fn a_failed_backup_ends_with_a_success_and_the_next_failure_is_told() {
 }
 
 #[test]
+fn a_backup_lacks_an_image_as_long_as_that_is_lost() {
+    let mut it = Watched::new();
+    it.edit(|it, _, now| failed(it, OperationKind::Backup, "images", "lost", now));
+    let lasts = |check| {
+        sustains(
+            &FindingLevel::Problem.of(check, "", ""),
+            &it.notifier().incidents[0],
+        )
+    };
+    assert_eq!(["images", "ports"].map(lasts), [true, false]);
+}
+
+#[test]
 fn the_record_has_no_new_field_while_an_older_manager_runs() {
     let mut it = Watched::new();
     std::sync::Arc::make_mut(it.world.state.cluster.as_mut().unwrap()).schema = 2;
