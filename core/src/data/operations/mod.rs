@@ -65,7 +65,7 @@ use std::time::Duration;
 use crate::command::Command;
 use crate::model::{
     Node, NodeId, NodeState, Operation, OperationAction as Action, OperationKind,
-    OperationPhase as Phase, OperationStep, Service, Timestamp,
+    OperationPhase as Phase, OperationStep, Service, Task, Timestamp,
 };
 use crate::state::State;
 use crate::volumes::{Presence, presence};
@@ -91,9 +91,12 @@ pub(crate) const STILL_HELD: Timestamp = Timestamp(u64::MAX);
 /// When an operation last held a volume of the service's tasks. The time limits of its update begin no earlier.
 pub(crate) fn held_until(state: &State, service: &Service) -> Option<Timestamp> {
     let ends = state.operations().filter_map(|one| {
-        let has_held = one.held_at != Timestamp::default() || one.source.is_none();
-        let has_held =
-            has_held || (one.bars_work && crate::rules::work::is_one_time(state, service));
+        // After a change of a constraint, the new task waits for the whole move.
+        let is_unplaced = |task: &Task| task.is_live() && task.node.is_none();
+        let has_held = one.held_at != Timestamp::default()
+            || one.source.is_none()
+            || (one.bars_work && crate::rules::work::is_one_time(state, service))
+            || (one.kind == OperationKind::Move && state.tasks_of(&service.id).any(is_unplaced));
         let mut tasks = state.tasks_of(&service.id);
         let end = if one.is_active() {
             STILL_HELD

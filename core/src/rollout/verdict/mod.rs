@@ -265,6 +265,9 @@ fn update_failure(
         });
     }
     let message = &status.message;
+    // What tasks say about a later hold is not why the update has failed.
+    let held_until = operations::held_until(state, service);
+    let is_held = held_until.is_some_and(|end| Some(end) > status.completed_at);
     let reason = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
         // The message has only the identifier of the task.
         Some(task) if status.is_paused() => format!(
@@ -281,7 +284,7 @@ fn update_failure(
             .progress(now)
             .first_error()
         {
-            Some(error) if !message.contains(error) => {
+            Some(error) if !is_held && !message.contains(error) => {
                 format!("service {how}: {message} ({name}: {error})")
             }
             _ => format!("service {how}: {message} ({name})"),

@@ -21,11 +21,12 @@ fn work_is_awaited_and_a_restored_cluster_avoids_the_older_copy() -> Result<()> 
     cluster.make_swarm(1)?;
     let (manager, program) = (&cluster.hosts[0], swarmlet_binary()?);
     let (a, b) = (cluster.hosts[1].name(), cluster.hosts[2].name());
+    let address = manager.address();
     let says = |script: &str, expected: &str| -> Result<()> {
         let directory = manager.namespace().directory();
         let (directory, program) = (directory.display(), program.display());
         let script = format!(
-            "exec 2>&1; cd {directory}; A={a} B={b}; s() {{ {program} \"$@\"; }}{PRELUDE}{script}"
+            "exec 2>&1; cd {directory}; A={a} B={b} M={address}; s() {{ {program} \"$@\"; }}{PRELUDE}{script}"
         );
         let output = manager.run("sh", &["-ec", &script])?;
         ensure!(
@@ -48,7 +49,7 @@ fn work_is_awaited_and_a_restored_cluster_avoids_the_older_copy() -> Result<()> 
     says(
         "s cluster backup old.backup; s cluster backup-key >old.key
          s volume move --yes kv $A; s exec kv sh -c 'echo precious >/d/new'
-         s leave --force; s cluster restore --yes --key-file old.key old.backup",
+         s leave --force; s cluster restore --yes --advertise-addr $M --key-file old.key old.backup",
         "",
     )?;
     wait_until(LATER, "the doubt", || {

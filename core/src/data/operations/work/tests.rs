@@ -152,5 +152,15 @@ fn a_volume_follows_a_new_constraint_that_no_task_has_reached() {
             assert_eq!((to(2).is_ok(), to(3).is_ok()), (true, false));
             world.settle();
         }
+        let plan = plan_move(&world.state, "data", world.state.node(&node_id(2)).unwrap());
+        let operation = plan
+            .unwrap()
+            .unwrap()
+            .operation(OperationId::from_random(1), Operation::MAX_STOP);
+        world.ok(Command::BeginOperation(Box::new(operation.clone())));
+        world.pass(MAX_WAIT);
+        take(&mut world, &operation, OperationAction::Renew);
+        let db = world.state.service(&service_id(1)).unwrap();
+        assert!(db.is_updating(), "the update waits for a slow move");
     }
 }

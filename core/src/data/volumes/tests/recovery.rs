@@ -59,7 +59,7 @@ impl Hosts {
 
 fn returns(world: &mut World) {
     Arc::make_mut(world.state.cluster.as_mut().unwrap()).returning = Some(Returning {
-        set: "s3://b/p".to_owned(),
+        set: "s3://bkt/p".to_owned(),
         volumes: vec![LostVolume {
             name: "data".to_owned(),
             node: node_id(2),
@@ -184,7 +184,7 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
         reason
     };
     let settings = Settings {
-        destination: "s3://b/p".parse().ok(),
+        destination: "s3://bkt/p".parse().ok(),
         ..Settings::default()
     };
     let mut schedule = backup_schedule::configured(None, &settings, world.now).unwrap();
@@ -205,8 +205,8 @@ fn the_advice_about_a_lost_host_begins_with_the_backup() {
         "restore its last scheduled backup with `swarmlet volume restore data`;",
     );
     for (location, argument) in [
-        ("s3://b/p/x", ""),
-        ("s3://b/pp/x", " s3://b/pp/x"),
+        ("s3://bkt/p/x", ""),
+        ("s3://bkt/pp/x", " s3://bkt/pp/x"),
         ("", " FILE"),
     ] {
         Arc::make_mut(world.state.volumes.get_mut("data").unwrap()).last_backup =
