@@ -82,8 +82,11 @@ async fn dump_with(
     };
     if sent.is_err() {
         // An engine cannot finish a command whose output waits for a reader.
-        running.execution.output = stream::empty().boxed();
-        processes::end(exec, running.shell.pid).await;
+        let output = (&mut running.execution.output).chain(stream::pending());
+        tokio::select! {
+            () = processes::end(exec, running.shell.pid) => {}
+            _ = output.count() => {}
+        }
     }
     if sent? == 0 {
         return Err(running.said.error("wrote nothing to its standard output"));
@@ -193,7 +196,7 @@ impl Running {
                     let now = processes::list(exec, self.shell.pid).await;
                     sampled = Instant::now();
                     // The messages of a loop that waits for something are less than a byte per millisecond.
-                    if growth(&written, &now) > stall_ms / 4 {
+                    if processes::growth(&written, &now) > stall_ms / 4 {
                         progress = sampled;
                     } else if is_due {
                         let seconds = limit.as_secs();
@@ -236,13 +239,6 @@ impl Running {
             ..VolumeReply::default()
         }
     }
-}
-
-fn growth(before: &BTreeMap<u32, u64>, now: &BTreeMap<u32, u64>) -> u64 {
-    let each = now
-        .iter()
-        .map(|(pid, bytes)| bytes.saturating_sub(before.get(pid).copied().unwrap_or(0)));
-    each.fold(0, u64::saturating_add)
 }
 
 /// The last messages of a command.

@@ -21,14 +21,17 @@ const MAX_LIST_BYTES: usize = 4 << 20;
 /// A paused container or a hanging engine never answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
-/// The time for a command to remove its temporary files.
-const GRACE: Duration = Duration::from_secs(1);
+/// The time for a process to act on a signal, and for its parent to collect it.
+const ROUND: Duration = Duration::from_millis(300);
 
 /// What 10 ms of processor time count as, where the bytes are hidden. Even slow compressors write more.
 const BYTES_PER_TICK: u64 = 4096;
 
-/// The processes of the command that began as `root`, each with the bytes that it and its ended children have written.
-pub(super) async fn list(exec: &Exec<'_>, root: u32) -> BTreeMap<u32, u64> {
+/// The processes of a command, by their IDs.
+pub(super) type Processes = BTreeMap<u32, Process>;
+
+/// The processes of the command that began as `root`.
+pub(super) async fn list(exec: &Exec<'_>, root: u32) -> Processes {
     let text = run(exec, LIST).await.unwrap_or_default();
     let all: Vec<_> = text.lines().filter_map(Process::parse).collect();
     let mut found = BTreeMap::new();
@@ -36,7 +39,7 @@ pub(super) async fn list(exec: &Exec<'_>, root: u32) -> BTreeMap<u32, u64> {
         let before = found.len();
         for it in &all {
             if [it.pid, it.group, it.session].contains(&root) || found.contains_key(&it.parent) {
-                found.insert(it.pid, it.written);
+                found.insert(it.pid, *it);
             }
         }
         if found.len() == before {
@@ -45,28 +48,54 @@ pub(super) async fn list(exec: &Exec<'_>, root: u32) -> BTreeMap<u32, u64> {
     }
 }
 
-pub(super) async fn end(exec: &Exec<'_>, root: u32) {
-    let mut found = BTreeMap::new();
-    for (signal, pause) in [("TERM", Duration::ZERO), ("KILL", GRACE)] {
-        sleep(pause).await;
-        // A process that has lost its parent to the first signal may be missing in the second list.
-        found.extend(list(exec, root).await);
-        let pids = Vec::from_iter(found.keys().map(u32::to_string)).join(" ");
-        if run(exec, &format!("kill -{signal} -{root} {pids}"))
-            .await
-            .is_none()
-        {
-            tracing::warn!("cannot end a dump command: its container does not answer");
-            return;
-        }
-    }
+/// The bytes that were written between two lists.
+pub(super) fn growth(before: &Processes, now: &Processes) -> u64 {
+    let earlier = |pid| before.get(&pid).map_or(0, |it| it.written);
+    let each = now
+        .values()
+        .map(|it| it.written.saturating_sub(earlier(it.pid)));
+    each.fold(0, u64::saturating_add)
 }
 
-struct Process {
+/// Ends children before their parents. One signal to all would leave orphans to the container's first process, and
+/// PostgreSQL takes a killed orphan for a crash: it drops all clients.
+pub(super) async fn end(exec: &Exec<'_>, root: u32) {
+    let mut old = Processes::new();
+    for round in 0..16 {
+        let mut found = list(exec, root).await;
+        if found.is_empty() {
+            return;
+        }
+        // A loop always has a new child. It is ended in the later rounds, and that child may finish by itself.
+        match round {
+            0..6 => old.clone_from(&found),
+            _ => found.retain(|pid, _| old.contains_key(pid)),
+        }
+        let is_childless = |pid: &&u32| !found.values().any(|it| it.parent == **pid);
+        let signal = if round < 3 { "TERM" } else { "KILL" };
+        let script = format!(
+            "kill -{signal} {}",
+            words(found.keys().filter(is_childless))
+        );
+        run(exec, &script).await;
+        sleep(ROUND).await;
+    }
+    let rest = list(exec, root).await;
+    let script = format!("kill -KILL -{root} {}", words(rest.keys()));
+    run(exec, &script).await;
+}
+
+fn words<'a>(pids: impl Iterator<Item = &'a u32>) -> String {
+    Vec::from_iter(pids.map(u32::to_string)).join(" ")
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Process {
     pid: u32,
     parent: u32,
     group: u32,
     session: u32,
+    /// Includes the bytes of its ended children.
     written: u64,
 }
 

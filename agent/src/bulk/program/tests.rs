@@ -199,6 +199,14 @@ async fn a_stalled_dump_ends_with_all_its_processes() {
 }
 
 #[tokio::test]
+async fn an_ended_process_is_collected_by_its_parent() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let command = format!("sleep 60 | sleep 60; echo $? >{}", file.path().display());
+    assert!(dumped(&command, 500, 0).await.contains("no progress"));
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "143\n");
+}
+
+#[tokio::test]
 async fn a_dump_ends_with_its_receiver() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (node, Link { mut input, .. }) = Link::pair();
