@@ -7,7 +7,7 @@
 use super::reconcile_slot::{remove, start};
 use super::slot::{self, Slot};
 use super::{Pass, fallback, ports, reap, restart};
-use crate::apply::update::rollback_spec;
+use crate::apply::update::can_run_previous;
 use crate::model::{NodeState, Release, Service, Task, TaskState, Timestamp, Version};
 use crate::notices;
 use crate::scheduler::is_evicted;
@@ -35,8 +35,7 @@ pub(super) fn reconcile(
     slots: &Slots<'_, '_>,
 ) {
     // Something that the old version needs may have been removed.
-    let stable = rollback_spec(pass.state, service).is_ok();
-    let stable = stable.then_some(release.stable);
+    let stable = can_run_previous(pass.state, service).then_some(release.stable);
     let earlier = || fallback::version(pass.state, service, pass.now);
     let stable = stable.or_else(|| service.waiting.then(earlier).flatten());
     let has_new = |slot: &Slot<'_>| slot.members().any(|task| !service.is_outdated(task));

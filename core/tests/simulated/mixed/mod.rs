@@ -69,6 +69,21 @@ fn slow_features_and_faults_meet_in_many_more_ways() {
     Search::run(MOST_RUNS..MOST_RUNS + runs(SLOW_RUNS)).report();
 }
 
+#[test]
+fn a_hold_replaces_old_tasks_whose_port_another_service_has_taken() {
+    let scenario = "
+        cluster 4
+        file web port=80:80 replicas=3 blue-green volume=files:/files step=exit=1s
+        file api blue-green
+        deploy app:1
+        run 9s
+        file web route=/
+        file api route=/api
+        deploy app:2
+        restore-dump files 1s";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }
