@@ -72,12 +72,15 @@ async fn converse(
                 (request.replace, request.set) = (true, set.or(request.set));
             }
             Ended::Choices(sets) if request.replace || !io::stdin().is_terminal() => {
-                bail!(commands(
-                    std::env::args_os()
-                        .skip(1)
-                        .map(|it| it.to_string_lossy().into_owned()),
-                    &sets
-                ));
+                let words = std::env::args_os().skip(1);
+                let words = words.map(|it| it.to_string_lossy().into_owned());
+                // An error or a message is printed as one line.
+                for line in commands(words, &sets).lines() {
+                    eprintln!("{line}");
+                }
+                bail!(
+                    "several backups could be meant, so nothing has changed: run one of the commands above"
+                );
             }
             Ended::Choices(sets) => {
                 // The connection must answer pings meanwhile.
@@ -141,10 +144,7 @@ fn commands(words: impl Iterator<Item = String>, sets: &BTreeMap<String, String>
     let words = Vec::from_iter(words.map(|word| quoted(&word))).join(" ");
     let lines = sets.iter();
     let lines = lines.map(|(set, what)| format!("  # {what}\n  swarmlet {words} --set {set}"));
-    format!(
-        "several backups could be meant, so nothing has changed. Choose one:\n{}",
-        Vec::from_iter(lines).join("\n")
-    )
+    format!("Choose one:\n{}", Vec::from_iter(lines).join("\n"))
 }
 
 fn quoted(word: &str) -> String {

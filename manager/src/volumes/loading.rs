@@ -124,8 +124,8 @@ impl Volumes {
             Err(error) => {
                 let said = self.last_output(operation).await.unwrap_or_default();
                 return Err(failed(format_args!(
-                    "{error}{said}. The volume is unchanged: try another backup with --set, or another command with \
-                     --load-with. A container that needs its network or its steps takes --load"
+                    "{error}{said}. The volume is unchanged: try again, another backup with --set, or another command \
+                     with --load-with. A container that needs its network or its steps takes `volume restore --load`"
                 )));
             }
         };
