@@ -12,7 +12,7 @@ use swarmlet_integration_tests::wait_until;
 
 use crate::cluster::LATER;
 use crate::upgrade::{FORMAT_3, release};
-use shop::{MARIADB, POSTGRES, ROOT, Shop};
+use shop::{IMAGE, MARIADB, POSTGRES, ROOT, Shop};
 
 #[test]
 fn the_named_pairs_load_all_that_they_dump() {
@@ -24,7 +24,7 @@ fn the_named_pairs_load_all_that_they_dump() {
             "--rm",
             "--network=none",
             &scripts,
-            "official",
+            IMAGE,
             "/image/check-pair",
             name,
             "/dumps",
@@ -56,7 +56,7 @@ fn postgresql_survives_each_emergency() {
         shop.sql("DROP TABLE orders")?;
         shop.follow("a-table-was-dropped")?;
         client.finds(&saved)?;
-        shop.ok("swarmlet volume ls | grep shop_data-before-")?;
+        shop.eventually("swarmlet volume ls --copies | grep shop_data-before-")?;
 
         // The image's layers were stored under the old key.
         shop.ok("swarmlet cluster update --backup-keep 1; mv prod.key old.key")?;
@@ -95,13 +95,9 @@ fn the_backup_of_an_empty_database_does_not_displace_the_good_one() -> Result<()
     ensure!(shop.first_rows()? == 0);
     shop.ok("swarmlet cluster backups run; swarmlet cluster backups run")?;
     let said = shop.refused("swarmlet volume restore --yes shop_data", "--set")?;
-    let mut sets = Vec::from_iter(said.split("--set ").skip(1).filter_map(|it| it.get(..16)));
-    sets.sort_unstable();
-    ensure!(sets.len() == 2, "{said}");
-    shop.ok(&format!(
-        "swarmlet volume restore --yes --set {} shop_data",
-        sets[0]
-    ))?;
+    let commands = Vec::from_iter(said.lines().filter(|it| it.starts_with("  swarmlet ")));
+    ensure!(commands.len() == 2, "{said}");
+    shop.ok(commands[0])?;
     ensure!(shop.first_rows()? == shop::FIRST_ROWS);
     Ok(())
 }
@@ -114,18 +110,15 @@ fn backups_of_version_0_2_are_restored() -> Result<()> {
     shop.ok("swarmlet init --advertise-addr 10.0.0.1")?;
     shop.deploy("{dump: pg_dumpall -U app}", "host1")?;
     shop.ok(
-        "swarmlet cluster update --backup-to s3://example-backups/prod; swarmlet cluster backups run
+        "swarmlet cluster update --backup-to $PWD/sets; swarmlet cluster backups run
          swarmlet volume backup shop_data files.backup
          swarmlet volume backup shop_data clean.backup --dump 'pg_dump --clean -U app shop'
          swarmlet cluster backup-key > prod.key",
     )?;
     shop.lose(&[0])?;
     shop.program = new;
-    // These sets have neither the load command nor the image, so the exit code is not the point.
-    shop.type_in(
-        0,
-        "swarmlet cluster restore --yes --key-file prod.key s3://example-backups/prod",
-    )?;
+    // These sets have neither the load command nor the image.
+    shop.ok("swarmlet cluster restore --yes --key-file prod.key $PWD/sets")?;
     shop.refused("swarmlet volume restore --yes shop_data", "--load-with")?;
     ensure!(shop.sql("SELECT 1").is_err(), "it runs without its data");
     shop.ok(
@@ -140,6 +133,8 @@ fn backups_of_version_0_2_are_restored() -> Result<()> {
             shop.sql("DROP TABLE orders").map(Some)
         })?;
     }
-    shop.ok("docker run --rm --volume shop_uploads:/uploads official cat /uploads/photo")
-        .map(drop)
+    shop.ok(&format!(
+        "docker run --rm --volume shop_uploads:/uploads {IMAGE} cat /uploads/photo"
+    ))
+    .map(drop)
 }

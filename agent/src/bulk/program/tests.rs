@@ -188,7 +188,7 @@ async fn check_ended(file: &tempfile::NamedTempFile) {
 }
 
 #[tokio::test]
-async fn a_stalled_dump_ends_with_all_its_processes() {
+async fn slow_a_stalled_dump_ends_with_all_its_processes() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let error = dumped(&stubborn(&file), 1000, 0).await;
     assert!(
@@ -199,7 +199,7 @@ async fn a_stalled_dump_ends_with_all_its_processes() {
 }
 
 #[tokio::test]
-async fn an_ended_process_is_collected_by_its_parent() {
+async fn slow_an_ended_process_is_collected_by_its_parent() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let command = format!("sleep 60 | sleep 60; echo $? >{}", file.path().display());
     assert!(dumped(&command, 500, 0).await.contains("no progress"));
@@ -207,7 +207,7 @@ async fn an_ended_process_is_collected_by_its_parent() {
 }
 
 #[tokio::test]
-async fn a_dump_ends_with_its_receiver() {
+async fn slow_a_dump_ends_with_its_receiver() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (node, Link { mut input, .. }) = Link::pair();
     tokio::spawn(async move { input.part().await.map(drop) });

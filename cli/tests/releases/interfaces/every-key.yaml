@@ -251,7 +251,7 @@ networks:
   outside: {external: true}
 volumes:
   uploads: {x-backup: true}
-  rows: {x-backup: {dump: pg_dumpall}}
+  rows: {x-backup: {dump: pg_dumpall, load: postgres}}
   data: {name: shop-data, driver: local, driver_opts: {type: tmpfs}, labels: {team: shop}}
   outside: {external: {name: other}}
 secrets:

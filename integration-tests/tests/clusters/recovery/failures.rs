@@ -57,12 +57,24 @@ fn dumps_fail(shop: &Shop) -> Result<()> {
         &format!("{backup} 'pg_dump -U app nosuch | busybox gzip'"),
         "\"nosuch\" does not exist",
     )?;
-    let command = shop.spawn(0, "dump", &format!("{backup} 'sleep 987 | cat'"))?;
-    wait_until(LATER, "the dump", || container_with(shop, "sleep 987"))?;
-    shop.host(0).signal(command, Signal::KILL)?;
-    wait_until(LATER, "the end of the dump", || {
-        Ok(container_with(shop, "sleep 987")?.is_none().then_some(()))
-    })
+    // The server empties this table if it believes in a crash.
+    shop.sql("CREATE UNLOGGED TABLE calm AS SELECT 1")?;
+    for dump in [
+        "sleep 987 | cat",
+        "while sleep 1 || :; do : sleep 987; done | cat",
+    ] {
+        let command = shop.spawn(0, "dump", &format!("{backup} '{dump}'"))?;
+        wait_until(LATER, "the dump", || container_with(shop, "sleep 987"))?;
+        shop.host(0).signal(command, Signal::KILL)?;
+        wait_until(LATER, "the end of the dump", || {
+            Ok(container_with(shop, "sleep ")?.is_none().then_some(()))
+        })?;
+        ensure!(
+            shop.sql("TABLE calm")?.trim() == "1",
+            "the server has restarted"
+        );
+    }
+    Ok(())
 }
 
 fn loads_fail(shop: &Shop, client: &Client<'_>) -> Result<()> {

@@ -21,6 +21,9 @@ pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 pub(super) const FIRST_ROWS: u32 = 5000;
 pub(super) const COUNT: &str = "SELECT count(*) FROM orders WHERE id < 0";
 
+/// Stands for the official images. With this name, no engine asks Docker Hub.
+pub(super) const IMAGE: &str = "127.0.0.1:9/official";
+
 /// Stands for the newest set.
 const SET_OF_MANUAL: &str = "20261226T031500Z";
 
@@ -52,7 +55,7 @@ const STACK: &str = "
 name: shop
 x-table: &table {FIRST_SQL: CREATE TABLE orders (id int PRIMARY KEY)}
 services:
-  db: {image: official, command: [/image/start-NAME], secrets: [password], KEYS}
+  db: {image: 'IMAGE', command: [/image/start-NAME], secrets: [password], KEYS}
   web: {image: stored-web, stop_signal: SIGKILL, volumes: ['uploads:/uploads']}
 volumes:
   data: {x-backup: MARK}
@@ -75,18 +78,13 @@ pub(super) struct Shop {
 }
 
 impl Shop {
-    /// Hosts without a cluster, with the image `official`.
+    /// Hosts without a cluster, with [`IMAGE`].
     pub(super) fn new(database: &'static Database) -> Result<Self> {
         let cluster = Cluster::with_image(&Image::databases()?)?;
         let scripts = format!("{ROOT}/integration-tests/tests/clusters/recovery/image");
         for host in cluster.hosts.iter() {
             let changes = ["ENV PGDATA=/var/lib/postgresql/data"];
-            derive_image(
-                host,
-                ("databases", "official"),
-                (&scripts, "/image"),
-                &changes,
-            )?;
+            derive_image(host, ("databases", IMAGE), (&scripts, "/image"), &changes)?;
         }
         let bound = cluster
             .hosts
@@ -122,6 +120,7 @@ impl Shop {
     }
 
     pub(super) fn join(&self, number: usize) -> Result<()> {
+        self.cluster.hosts.connect(self.host(number))?;
         let line = format!(
             "swarmlet join --token {} 10.0.0.1",
             self.cluster.token("manager")?
@@ -133,6 +132,7 @@ impl Shop {
     pub(super) fn deploy(&self, mark: &str, home: &str) -> Result<()> {
         let Database { name, keys, .. } = self.database;
         let stack = STACK
+            .replace("IMAGE", IMAGE)
             .replace("NAME", name)
             .replace("MARK", mark)
             .replace("KEYS", keys);
@@ -155,17 +155,23 @@ impl Shop {
             .map(drop)
     }
 
-    /// Destroys hosts, and waits until the first one has noticed. Empty machines take their addresses.
+    /// Destroys hosts, and waits until the first one has noticed.
     pub(super) fn lose(&self, numbers: &[usize]) -> Result<()> {
         numbers
             .iter()
             .try_for_each(|it| self.host(*it).pull_the_plug())?;
         for &number in numbers {
+            self.cluster.hosts.disconnect(self.host(number))?;
             self.host(number).reset()?;
             self.type_in(number, FORGET_IMAGE)?.success()?;
         }
         match numbers {
-            [0] => Ok(()),
+            // All are lost, and empty machines take their addresses.
+            [0] => self
+                .cluster
+                .hosts
+                .iter()
+                .try_for_each(|it| self.cluster.hosts.connect(it)),
             [_] => self.eventually("swarmlet node ls | grep Down"),
             _ => self.eventually("swarmlet node ls 2>&1 | grep 'may be stale'"),
         }
