@@ -155,6 +155,12 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
                 set_location(&schedule.destination, &cluster, good.set),
                 bytes(good.bytes)
             ))?;
+            for volume in client.volumes(None).await? {
+                let backup = volume.last_backup.filter(|it| it.at >= good.set);
+                for warning in backup.into_iter().flat_map(|it| it.warnings) {
+                    eprintln!("WARNING: volume {}: {warning}", volume.name);
+                }
+            }
         }
         match (failure, good) {
             (Some(failure), _) => bail!("{}", failure.reason),

@@ -50,7 +50,16 @@ pub(super) async fn run(command: VolumeDataCommand, client: &Client) -> Result<(
         }
         VolumeDataCommand::Restore(args) => {
             let failed = || format!("cannot restore volume {}", args.saved.volume);
-            let done = volume_restore::restore(args, client).await;
+            let done = tokio::select! {
+                done = volume_restore::restore(args, client) => done,
+                Ok(()) = tokio::signal::ctrl_c() => {
+                    eprintln!("{}", match args.load {
+                        Some(_) => "A load that has begun continues: see `swarmlet volume ls`.",
+                        None => "The restore was interrupted. Unless its data was complete, the volume is unchanged.",
+                    });
+                    std::process::exit(130);
+                }
+            };
             (done.with_context(failed)?, &args.stop)
         }
         VolumeDataCommand::Verify(args) => {

@@ -17,9 +17,12 @@ pub struct LastBackup {
     /// Whether it is the output of a command. The sizes of dumps and of files cannot be compared.
     #[serde(rename = "Dump")]
     pub is_dump: bool,
-    /// The size of the backup before it, if this one [has shrunk](Self::has_shrunk).
+    /// The size of the backup before it, if this one [has shrunk](Self::has_shrunk). It stays while a set has that backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shrunk_from: Option<u64>,
+    /// What the user should look at, such as the error output of a dump.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Records a backup that was stored.
@@ -45,7 +48,9 @@ impl LastBackup {
     pub fn following(mut self, earlier: Option<&Self>) -> Self {
         let earlier = earlier.filter(|it| it.is_dump == self.is_dump);
         let bytes = earlier.map(|it| it.bytes);
-        self.shrunk_from = bytes.filter(|&bytes| Self::has_shrunk(bytes, self.bytes));
+        self.shrunk_from = bytes
+            .filter(|&bytes| Self::has_shrunk(bytes, self.bytes))
+            .or(self.shrunk_from);
         self
     }
 }

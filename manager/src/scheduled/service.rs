@@ -47,7 +47,7 @@ impl BackupSchedules for ScheduleService {
             change(&self.0, |_| Ok(None)).await?;
             return Ok(self.shown());
         }
-        let settings = Settings {
+        let mut settings = Settings {
             destination: request.destination.as_deref().map(location).transpose()?,
             interval: request.interval_ns.map(Duration::from_nanos),
             keep: request.keep,
@@ -56,19 +56,31 @@ impl BackupSchedules for ScheduleService {
             verifies: request.verifies,
         };
         let now = self.0.now();
-        let configured = |known: Option<BackupSchedule>| {
-            let schedule = backup_schedule::configured(known.as_ref(), &settings, now);
+        let configured = |known: Option<BackupSchedule>, settings: &Settings| {
+            let schedule = backup_schedule::configured(known.as_ref(), settings, now);
             schedule.map(Some).map_err(|error| status::of_spec(&error))
         };
-        let command =
-            backup_schedule::command(&state, configured(state.backup_schedule().cloned())?);
+        let command = backup_schedule::command(
+            &state,
+            configured(state.backup_schedule().cloned(), &settings)?,
+        );
         schema::check(&state, FEATURES, Asked::Command(&command))
             .map_err(|error| status::of_feature(&error))?;
         if let (Some(destination), Some(cluster)) = (&settings.destination, state.cluster()) {
-            let probe = destination.join(&format!("{}/probe", cluster.id));
-            within_deadline(destination, try_out(&probe)).await?;
+            let own = destination.join(cluster.id.as_str());
+            let tried = async {
+                try_out(&own.join("probe")).await?;
+                Store::from_environment().impatient().sets(&own).await
+            };
+            let sets = within_deadline(destination, tried).await?;
+            if state.backup_schedule().is_none() && settings.keep.is_none() {
+                let complete = sets
+                    .iter()
+                    .filter(|it| it.is_scheduled() && it.is_complete());
+                settings.keep = Some(backup_schedule::keep_for(complete.count()));
+            }
         }
-        change(&self.0, configured).await?;
+        change(&self.0, |known| configured(known, &settings)).await?;
         Ok(self.shown())
     }
 

@@ -41,6 +41,12 @@ impl Opened {
         format!("the backup of {} from {}", header.name, time(header))
     }
 
+    /// A tar archive has no time, and counts as older. The clocks of the cluster and of a host may differ a little.
+    pub(super) fn is_older_than(&self, other: Timestamp) -> bool {
+        let header = self.header.as_ref();
+        header.is_none_or(|it| other.since(time(it)).as_secs() > 1)
+    }
+
     pub(super) fn is_dump(&self) -> bool {
         let header = self.header.as_ref();
         header.is_some_and(|it| it.kind == sealed::Kind::Dump)

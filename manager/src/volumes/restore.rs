@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use swarmlet_archive::sealed::{self, Key};
 use swarmlet_core::backup_sets::time_name;
 use swarmlet_core::model::{
-    Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase, Volume,
+    Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
 };
 use swarmlet_core::operations::{
     loader, plan_load, plan_restore, plan_verify, running_user, unused_name,
@@ -193,6 +193,8 @@ impl Volumes {
             opened.origin(),
             node.hostname.clone(),
         );
+        let last = state.volume(name).and_then(|it| it.last_backup.as_ref());
+        let is_outdated = last.is_some_and(|it| opened.is_older_than(it.at));
         let work = async {
             let mut staged = self.stage(operation, opened, &mut node).await?;
             let services = driven.hold().await?;
@@ -218,9 +220,8 @@ impl Volumes {
                 "The earlier data {is} in volume {kept}: `swarmlet volume rm --node {hostname} {kept}` deletes it."
             ));
         }
-        let is_other = |it: &Volume| it.last_backup.is_some() && operation.data != Some(it.data());
-        if state.backup_schedule().is_some() && state.volume(name).is_some_and(is_other) {
-            said.push("The newest set has the earlier data: check the volume, then run `swarmlet cluster backups run`.".to_owned());
+        if is_outdated && state.backup_schedule().is_some() {
+            said.push("A newer backup has the data that was replaced: check the volume, then run `swarmlet cluster backups run`.".to_owned());
         }
         Ok(VolumeDone {
             warnings: staged.warnings,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarmlet_archive::sealed::Key;
 use swarmlet_aws::store::Store;
-use swarmlet_core::backup_schedule::marked;
+use swarmlet_core::backup_schedule::{marked, usual_place};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{BackupMethod, Dump, Location};
@@ -169,7 +169,7 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
     };
     let given = match asked.location.as_deref() {
         None => return Ok(message(volumes.restore(&request, &key, link.input.reader()).await?)),
-        Some("") => backup_sets::usual_place(&*volumes.current().await, &asked.name).ok_or_else(|| {
+        Some("") => usual_place(&*volumes.current().await, &asked.name).ok_or_else(|| {
             failed("the cluster makes no scheduled backups, and knows none in a bucket: name a file or s3://BUCKET/PREFIX")
         })?,
         Some(given) => bucket(given)?,
@@ -192,9 +192,12 @@ async fn restore_stored(
     asked: &v1::RestoreVolumeRequest,
 ) -> Result<VolumeDone> {
     let store = Store::from_environment();
-    let (location, doubts) = match (backup_sets::names_object(&given), &asked.set) {
-        (false, _) => volumes.choose(&store, &given, asked).await?,
-        (true, None) => (given, Vec::new()),
+    let (location, note, doubts) = match (backup_sets::names_object(&given), &asked.set) {
+        (false, _) => {
+            let (saved, doubts) = volumes.choose(&store, &given, asked).await?;
+            (saved.location.clone(), saved.note(&asked.name), doubts)
+        }
+        (true, None) => (given, None, Vec::new()),
         (true, Some(_)) => {
             return Err(failed(format_args!(
                 "{given} is one backup: leave out --set, or name a prefix"
@@ -209,6 +212,13 @@ async fn restore_stored(
         )),
         done => {
             let mut done = done?;
+            let state = volumes.raft.state();
+            let lacks = state
+                .volume(&asked.name)
+                .is_some_and(|it| it.last_backup.is_none());
+            if let Some(note) = note.filter(|_| lacks) {
+                volumes.record(note, &mut VolumeDone::default()).await;
+            }
             done.warnings.extend(doubts);
             Ok(done)
         }

@@ -11,8 +11,11 @@ use swarmlet_core::schema;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::volume_progress::Kind;
 
-use super::driver::new_operation;
+use super::driver::{new_operation, short};
 use super::{Result, VolumeBackup, VolumeDone, VolumeError, Volumes, failed, size};
+
+/// The state has room for those about a pipe, the error output and the size.
+const MAX_WARNINGS: usize = 3;
 
 impl Volumes {
     /// Backs a volume up into a set, or into the object `….backup`.
@@ -36,8 +39,19 @@ impl Volumes {
         upload.into_inner().finish().await?;
         note.backup.location = location.to_string();
         done.location = location.to_string();
+        note.backup.shrunk_from = self.still_shrunk(store, name, &location).await;
         self.record(note, &mut done).await;
         Ok(done)
+    }
+
+    /// The size of a larger backup that is still kept. A second small backup does not mean that the data is back.
+    async fn still_shrunk(&self, store: &Store, name: &str, new: &Location) -> Option<u64> {
+        let state = self.raft.state();
+        state.volume(name)?.last_backup.as_ref()?.shrunk_from?;
+        let prefix = &state.backup_schedule()?.destination;
+        let history = self.history(store, prefix, name).await.ok()?;
+        let saved = history.all().find(|it| it.location == *new)?;
+        Some(history.larger_than(saved)?.bytes)
     }
 
     /// Tells the cluster about a backup that is stored, and the user if it has shrunk.
@@ -51,8 +65,14 @@ impl Volumes {
             .following(volume.and_then(|it| it.last_backup.as_ref()));
         done.warnings.extend(note.backup.shrunk_from.map(|earlier| {
             let (now, earlier) = (size(note.backup.bytes), size(earlier));
-            format!("this backup has {now}, and the one before had {earlier}: check that no data is missing")
+            format!("this backup has {now}, and an earlier one had {earlier}: check that no data is missing")
         }));
+        note.backup.warnings = done
+            .warnings
+            .iter()
+            .take(MAX_WARNINGS)
+            .map(|it| short(it))
+            .collect();
         if schema::tracks_data(&state)
             && let Err(error) = self.commit(Command::NoteBackup(Box::new(note))).await
         {
@@ -80,7 +100,7 @@ impl Volumes {
         store: &Store,
         prefix: &Location,
         asked: &v1::RestoreVolumeRequest,
-    ) -> Result<(Location, Vec<String>)> {
+    ) -> Result<(Saved, Vec<String>)> {
         let history = self.history(store, prefix, &asked.name).await?;
         let mut candidates = history.candidates();
         // A script that names the prefix has always got the newest backup, and now also gets a warning.
@@ -124,10 +144,7 @@ impl Volumes {
                 place.unwrap_or("a file")
             )
         });
-        Ok((
-            saved.location.clone(),
-            warning.into_iter().chain(newer).collect(),
-        ))
+        Ok((saved.clone(), warning.into_iter().chain(newer).collect()))
     }
 
     /// Keeps the schedule from removing the sets about which a user is asked.

@@ -12,7 +12,7 @@ record!(Volume {
     name, version, hostname, is_per_node, identity, last_backup;
     created_at = created_at_ms, node = node_id, data_since = data_since_ms
 });
-record!(LastBackup { location, bytes, is_dump, shrunk_from; at = at_ms });
+record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings; at = at_ms });
 record!(BackupNote { volume, backup; data = data_ms });
 record!(ReportedVolume {
     name,

@@ -4173,6 +4173,8 @@ pub struct LastBackup {
     pub is_dump: bool,
     #[prost(uint64, optional, tag = "5")]
     pub shrunk_from: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "6")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupNote {

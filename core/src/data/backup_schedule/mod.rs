@@ -151,6 +151,20 @@ pub(crate) fn is_marked(state: &State, name: &str) -> bool {
     })
 }
 
+/// Where the backups of a volume are, if the user does not say: with the schedule, unless only commands back it up.
+#[must_use]
+pub fn usual_place(state: &State, name: &str) -> Option<Location> {
+    let scheduled = state.backup_schedule().map(|it| it.destination.clone());
+    let last = state.volume(name).and_then(|it| it.last_backup.as_ref());
+    let last = last
+        .filter(|it| !it.location.is_empty())
+        .and_then(|it| crate::backup_sets::prefix_of(&it.location).parse().ok());
+    match marked(state).contains_key(name) {
+        true => scheduled.or(last),
+        false => last.or(scheduled),
+    }
+}
+
 /// Whether a mount's source gives this name in some slot.
 fn is_named(service: &Service, source: &str, name: &str) -> bool {
     let Ok(parts) = template(source) else {
@@ -172,6 +186,14 @@ fn is_named(service: &Service, source: &str, name: &str) -> bool {
         });
     }
     rest == Some("")
+}
+
+/// The number of sets to keep for a schedule that is turned on again without one. The default could remove most of them.
+#[must_use]
+pub fn keep_for(complete_sets: usize) -> u32 {
+    u32::try_from(complete_sets)
+        .unwrap_or(MAX_KEEP)
+        .clamp(DEFAULT_KEEP, MAX_KEEP)
 }
 
 /// The command that replaces the schedule of `state`.

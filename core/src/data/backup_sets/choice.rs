@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BackupSet, Content, Item, parse, time_name};
-use crate::backup_schedule::marked;
-use crate::model::{LastBackup, Location, Timestamp, Volume};
-use crate::state::State;
+use crate::model::{BackupNote, LastBackup, Location, Timestamp, Volume};
 
 /// The backup of a volume in a set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,6 +91,22 @@ impl History {
 }
 
 impl Saved {
+    /// Records it as the last backup of the volume that was restored from it. `None` for a backup of version 0.2.
+    #[must_use]
+    pub fn note(&self, volume: &str) -> Option<BackupNote> {
+        Some(BackupNote {
+            volume: volume.to_owned(),
+            data: self.data,
+            backup: LastBackup {
+                at: self.set,
+                location: self.location.to_string(),
+                bytes: self.bytes,
+                is_dump: self.content?.is_dump,
+                ..LastBackup::default()
+            },
+        })
+    }
+
     /// The name of its set, for `--set`.
     #[must_use]
     pub fn set_name(&self) -> String {
@@ -110,17 +124,8 @@ pub fn presumed_data<'a>(
     begun.max().copied().unwrap_or_default()
 }
 
-/// Where the backups of a volume are, if the user does not say: with the schedule, unless only commands back it up.
-#[must_use]
-pub fn usual_place(state: &State, name: &str) -> Option<Location> {
-    let scheduled = state.backup_schedule().map(|it| it.destination.clone());
-    let last = state.volume(name).and_then(|it| it.last_backup.as_ref());
-    let last = last.filter(|it| !it.location.is_empty()).and_then(|it| {
-        let prefix = parse(&it.location).and_then(|_| it.location.rsplitn(5, '/').last());
-        prefix.unwrap_or(&it.location).parse().ok()
-    });
-    match marked(state).contains_key(name) {
-        true => scheduled.or(last),
-        false => last.or(scheduled),
-    }
+/// The prefix above the sets, for the backup of a volume in one of them. Any other object stands for itself.
+pub(crate) fn prefix_of(object: &str) -> &str {
+    let prefix = parse(object).and_then(|_| object.rsplitn(5, '/').last());
+    prefix.unwrap_or(object)
 }

@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::model::{ClusterId, Location, Timestamp};
 use crate::moment;
 
-pub use choice::{History, Saved, presumed_data, usual_place};
+pub(crate) use choice::prefix_of;
+pub use choice::{History, Saved, presumed_data};
 pub use retention::{expired, is_being_read};
 
 /// The content of [`Item::Marker`].

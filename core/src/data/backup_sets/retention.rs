@@ -15,6 +15,7 @@ const EARLIER_MARKER_BYTES: u64 = 80;
 /// These stay, too:
 /// - the last dump and the last files of each data that a volume has had, also that of a removed service;
 /// - a backup whose successor has less than half its size, until the backups have grown again;
+/// - an incomplete set with a volume, until `keep` later sets are complete;
 /// - the last complete set of version 0.2, which does not say which data it has.
 #[must_use]
 pub fn expired<'a>(
@@ -32,11 +33,13 @@ pub fn expired<'a>(
     let earlier = complete().find(|set| set.items[&Item::Marker] == EARLIER_MARKER_BYTES);
     let newest = complete().take(keep as usize).chain(earlier);
     let mut kept: BTreeSet<Timestamp> = newest.map(|set| set.time).collect();
+    let oldest = complete().nth(keep.saturating_sub(1) as usize);
     let mut successors = BTreeMap::new();
     for set in own().rev() {
+        let is_recent = oldest.is_none_or(|oldest| set.time > oldest.time);
         for (name, content, bytes) in set.volumes() {
             let successor = successors.insert((name, content), bytes);
-            if successor.is_none_or(|next| LastBackup::has_shrunk(bytes, next)) {
+            if is_recent || successor.is_none_or(|next| LastBackup::has_shrunk(bytes, next)) {
                 kept.insert(set.time);
             }
         }

@@ -117,8 +117,8 @@ fn only_earlier_sets_of_this_leader_expire_and_only_after_a_success() {
         Vec::from_iter(expired.iter().map(|set| set.time.0 / DAY_MS))
     };
     assert_eq!(days(5, 1), [2, 3, 4]);
-    assert_eq!(days(5, 2), [2, 4]);
-    assert_eq!(days(5, 9), [4]);
+    assert_eq!(days(5, 2), [2]);
+    assert!(days(5, 9).is_empty());
     assert!(days(6, 1).is_empty());
     assert!(days(7, 1).is_empty());
 }

@@ -270,7 +270,12 @@ pub fn running<'a>(
     };
     let task = state.tasks_of(&job.id).min_by_key(|task| task.created_at);
     let limit = match task {
-        Some(it) if !it.is_live() || !it.is_member() => return failure("has ended", task),
+        Some(it) if !it.is_live() && it.status.state != TaskState::Shutdown => {
+            return failure("has ended", task);
+        }
+        Some(it) if !it.is_live() || !it.is_member() => {
+            return failure("was stopped, as by a drain of its node", task);
+        }
         Some(it) if it.status.state == TaskState::Running => return Ok(task),
         Some(it) if it.node.is_some() => START_WITHIN,
         _ => PLACE_WITHIN,

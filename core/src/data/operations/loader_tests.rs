@@ -158,7 +158,7 @@ fn a_move_and_a_restore_continue_the_data_and_anything_else_begins_other_data() 
         },
     }));
     world.ok(note.clone());
-    let place = crate::backup_sets::usual_place(&world.state, "data");
+    let place = crate::backup_schedule::usual_place(&world.state, "data");
     assert_eq!(place.unwrap().to_string(), "s3://shop/a/b");
     let plan = plan_move(&world.state, "data", world.state.node(&node_id(2)).unwrap());
     carry_out(&mut world, &planned(plan.map(Option::unwrap)));

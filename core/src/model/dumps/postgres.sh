@@ -4,7 +4,8 @@ command -v psql >/dev/null || fail "the container has no psql: write a dump and 
 user=$(setting POSTGRES_USER)
 password=$(setting POSTGRES_PASSWORD PGPASSWORD)
 unset PGHOSTADDR PGSERVICE PGDATABASE
-export PGUSER="${user:-postgres}" PGPASSWORD="$password" PGOPTIONS='-c client_min_messages=warning -c statement_timeout=0'
+export PGUSER="${user:-postgres}" PGPASSWORD="$password"
+export PGOPTIONS='-c client_min_messages=warning -c statement_timeout=0 -c default_transaction_read_only=off'
 
 # The image's temporary first server has no TCP address, and is never the container's first process.
 is_ready() {

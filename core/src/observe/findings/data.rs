@@ -90,10 +90,10 @@ fn shrunk(volume: &Volume) -> Option<Finding> {
     let found = Warning.of(
         BACKUPS,
         format!("the last backup of volume {name} has shrunk from {before} to {bytes} bytes"),
-        "check the data and the dump command; `swarmlet cluster backups ls` lists earlier backups",
+        "check the data and the dump command; if nothing is missing, delete the larger sets of `swarmlet cluster backups ls`",
     );
     let found = found.posted("backup-shrunk", &format!("volume {name}"), Some(backup.at));
-    Some(found.numbered(backup.at.0))
+    Some(found.numbered(before))
 }
 
 fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
@@ -114,7 +114,7 @@ fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
     let found = Warning.of(
         BACKUPS,
         format!("backups are overdue: {text}"),
-        "`swarmlet volume ls` shows a backup in progress, and `swarmlet cluster backups run` what fails",
+        "`swarmlet volume ls` shows which volume is late, and `swarmlet cluster backups run` what fails",
     );
     found.posted("backup-overdue", "cluster", from)
 }

@@ -216,7 +216,14 @@ impl<'a> Tally<'a> {
 
     fn error(&self, task: &Task) -> Option<&'a str> {
         let failed = self.errors.get(&task.slot).filter(|_| !self.is_well(task));
-        failed?.status.error.as_deref()
+        // Why an earlier task found no node is outdated once its successor has one.
+        let is_outdated =
+            |it: &Task| it.node.is_none() && task.node.is_some() && it.created_at < task.created_at;
+        failed
+            .filter(|it| !is_outdated(it))?
+            .status
+            .error
+            .as_deref()
     }
 
     pub(super) fn first_error(&self) -> Option<&'a str> {

@@ -86,6 +86,7 @@ pub(super) fn backup_note() -> impl Strategy<Value = BackupNote> {
             volume,
             data,
             backup: LastBackup {
+                warnings: vec![location.clone()],
                 at,
                 location,
                 bytes,
