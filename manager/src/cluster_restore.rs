@@ -10,7 +10,7 @@ use swarmlet_aws::store::{Store, StoreError};
 use swarmlet_core::backup_sets::{self, Item};
 use swarmlet_core::command::Command;
 use swarmlet_core::images::backups::Supply;
-use swarmlet_core::model::{Location, ManagerInfo, Node, NodeId, StackChange};
+use swarmlet_core::model::{BackupKey, Location, ManagerInfo, Node, NodeId, StackChange};
 use swarmlet_core::random::Random;
 use swarmlet_core::restore::{self, Plan};
 use swarmlet_core::schema::{self, Asked};
@@ -70,6 +70,28 @@ impl Manager {
             tracing::info!(%error, "cannot record that a user has seen the backup key");
         }
         Ok((!request.only_first || !was_shown).then(|| key.to_text().to_string()))
+    }
+
+    /// Returns a successor of the backup key, without any effect.
+    ///
+    /// # Errors
+    /// This manager has no state yet, or another one runs an older version.
+    pub async fn draw_backup_key(&self) -> Result<BackupKey, Status> {
+        // The leader refuses the successor of an outdated key.
+        is_current(self.raft(), &self.inner.dialer).await;
+        self.restores().draw_key()
+    }
+
+    /// Seals further backups with a key from [`draw_backup_key`](Self::draw_backup_key).
+    ///
+    /// # Errors
+    /// The key has changed since, the group's parameter cannot get it, or there is no leader.
+    pub async fn use_backup_key(&self, key: BackupKey) -> Result<(), Status> {
+        let command = Command::ReplaceBackupKey(key);
+        self.relay().propose(&command).await?;
+        // The user's next backup takes the key from this manager's state.
+        is_current(self.raft(), &self.inner.dialer).await;
+        Ok(())
     }
 
     /// Backs up the cluster into a bucket with its images, or else into the answer.
@@ -210,7 +232,7 @@ impl Manager {
         self.inner.return_failures.pending(&self.state())
     }
 
-    pub(crate) fn relay(&self) -> Relay {
+    fn relay(&self) -> Relay {
         Relay {
             own: self.restores(),
             dialer: Dialer::new(self.identities().clone()),

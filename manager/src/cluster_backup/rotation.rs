@@ -35,8 +35,6 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::{RestoresService, sealed};
-use crate::current::is_current;
-use crate::manager::Manager;
 use crate::raft::Raft;
 use crate::{propose, status};
 
@@ -49,36 +47,17 @@ const SSM_WAIT: Duration = Duration::from_secs(4);
 /// SSM has no conditional overwrite. Held across the calls, this gives the parameter the order of the log.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-impl Manager {
-    /// Returns a successor of the backup key, without any effect.
-    ///
-    /// # Errors
-    /// This manager has no state yet, or another one runs an older version.
-    pub async fn draw_backup_key(&self) -> Result<BackupKey, Status> {
-        // The leader refuses the successor of an outdated key.
-        is_current(self.raft(), &self.inner.dialer).await;
-        let state = self.state();
+impl RestoresService {
+    /// A successor of the backup key.
+    pub(crate) fn draw_key(&self) -> Result<BackupKey, Status> {
+        let state = self.raft.state();
         let key = Key::generate().succeeding(&sealed::key(&state)?);
         let text = key.to_text().to_string();
         let key = BackupKey { text };
-        self.restores().check_successor(&state, &key)?;
+        self.check_successor(&state, &key)?;
         Ok(key)
     }
 
-    /// Seals further backups with a key from [`draw_backup_key`](Self::draw_backup_key).
-    ///
-    /// # Errors
-    /// The key has changed since, the group's parameter cannot get it, or there is no leader.
-    pub async fn use_backup_key(&self, key: BackupKey) -> Result<(), Status> {
-        let command = Command::ReplaceBackupKey(key);
-        self.relay().propose(&command).await?;
-        // The user's next backup takes the key from this manager's state.
-        is_current(self.raft(), &self.inner.dialer).await;
-        Ok(())
-    }
-}
-
-impl RestoresService {
     /// The leader's part. Returns whether the key has changed.
     pub(super) async fn replace_key(&self, key: BackupKey) -> Result<bool, Status> {
         let _turn = TURN.lock().await;

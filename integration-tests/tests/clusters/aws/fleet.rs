@@ -77,6 +77,8 @@ impl Fleet {
             "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=".to_owned(),
             "AWS_CONTAINER_CREDENTIALS_FULL_URI=".to_owned(),
             "AWS_ENDPOINT_URL_S3=".to_owned(),
+            // The size of parts at AWS, although the fake has another address.
+            "SWARMLET_S3_PART_MIB=8".to_owned(),
             format!("SWARMLET_HOSTNAME={id}"),
             swarmlet_binary().unwrap().display().to_string(),
         ];

@@ -82,8 +82,8 @@ fn marked_volumes_are_backed_up_and_a_failed_dump_removes_no_set() {
     })
     .unwrap();
 
-    // Without a task, the files take the place of the dump.
+    // Without a task, the files take the place of the dump. They may be damaged, so the last dump stays.
     ok("service scale shop_db=0");
     ok("cluster backups run");
-    assert_eq!(sets(), ["complete [shop_data,shop_uploads]"]);
+    assert_eq!(sets(), ["complete [shop_data,shop_uploads]"; 2]);
 }

@@ -1,7 +1,7 @@
 //! A backup or a move loses no work, and a restore of the cluster no writes. The steps share one cluster.
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{swarmlet_binary, volume_disk, wait_until};
+use swarmlet_integration_tests::{swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, LATER};
 
@@ -17,7 +17,6 @@ work() {
 #[test]
 fn work_is_awaited_and_a_restored_cluster_avoids_the_older_copy() -> Result<()> {
     let cluster = Cluster::with_programs()?;
-    cluster.hosts.iter().try_for_each(volume_disk::mount)?;
     cluster.make_swarm(1)?;
     let (manager, program) = (&cluster.hosts[0], swarmlet_binary()?);
     let (a, b) = (cluster.hosts[1].name(), cluster.hosts[2].name());
