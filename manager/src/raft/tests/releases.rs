@@ -28,6 +28,8 @@ const NOT_RECORDED: &[&str] = &[
     // No release has these yet.
     "HandOver",
     "OpenGate",
+    "NoteBackup",
+    "ReplaceBackupKey",
     // No program proposes it.
     "KeepTask",
     // These need managers of two versions.
