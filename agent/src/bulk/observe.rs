@@ -12,7 +12,7 @@ use crate::network::sockets::Sockets;
 use crate::runtime::log::LogQuery;
 use crate::runtime::{Container, Runtime, Scope};
 
-/// The resolver of a container listens here, whatever the container's program does.
+/// The resolver of a container listens here, independently of the container's program.
 const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// The number of lines that explain the end of a container.

@@ -180,7 +180,7 @@ impl Job<'_> {
         Ok(Some(task))
     }
 
-    /// Why the cluster has stopped the command; `None` if it has ended by itself, or the managers cannot tell.
+    /// Why the cluster has stopped the command; `None` if it has exited normally, or the managers cannot tell.
     async fn stop_reason(&self) -> Option<String> {
         let (node, end) = (self.node.as_ref()?, Instant::now() + END_WAIT);
         loop {

@@ -66,7 +66,7 @@ pub(super) async fn end(exec: &Exec<'_>, root: u32) {
         if found.is_empty() {
             return;
         }
-        // A loop always has a new child. It is ended in the later rounds, and that child may finish by itself.
+        // A loop always has a new child. It is ended in the later rounds, and that child may finish normally.
         match round {
             0..6 => old.clone_from(&found),
             _ => found.retain(|pid, _| old.contains_key(pid)),

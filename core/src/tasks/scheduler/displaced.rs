@@ -50,7 +50,7 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
     if node.status.state == NodeState::Down {
         Some(Displacement::Down(name))
     } else if task.interruption.is_some() {
-        // Its node stops it. A replacement would repeat the work, whatever the restart policy says.
+        // Its node stops it. A replacement would repeat the work against its restart policy.
         None
     } else if let Some(operation) = state.hold_of(task) {
         Some(Displacement::Held(operation))

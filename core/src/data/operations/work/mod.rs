@@ -8,8 +8,8 @@
 //! # Invariants
 //!
 //! - After `BarWork`, `apply` gives no further work a node. None can slip in before `Hold`, and jobs that overlap cannot
-//!   keep the operation waiting. The barred work begins when the operation ends, in whatever way.
-//! - An interrupted task fails with the reason, whatever its exit code. Only its restart policy repeats it.
+//!   keep the operation waiting. The barred work begins when the operation succeeds or fails.
+//! - An interrupted task fails with the reason, even with exit code 0. Only its restart policy repeats it.
 //!
 //! Until all managers have the schema, the driver only waits: it bars nothing, and stopped work starts again.
 
