@@ -11,6 +11,9 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
+/// Bytes to receive at a time while memory is scarce.
+const TIGHT_STEP: usize = 16 * 1024;
+
 /// The memory budget of all connections.
 #[derive(Debug)]
 pub(crate) struct Budget {
@@ -41,9 +44,15 @@ impl Budget {
         }
     }
 
-    /// Whether connections should receive in small steps.
-    pub(crate) fn is_tight(&self) -> bool {
-        self.held() > self.limit() / 2
+    /// Maximum number of bytes to receive at a time. One receive must not exhaust a small budget: its connection would be
+    /// reset even if it were alone, and other threads would reset all of theirs meanwhile.
+    pub(crate) fn step(&self) -> u32 {
+        let limit = self.limit();
+        let step = match self.held() > limit / 2 {
+            true => TIGHT_STEP,
+            false => (limit / 16).max(TIGHT_STEP),
+        };
+        u32::try_from(step).unwrap_or(u32::MAX)
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -77,19 +86,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_step_is_small_if_the_budget_is_small_or_half_used() {
+        for (limit_kib, held_kib, step_kib) in [(64, 0, 16), (1024, 512, 64), (1024, 513, 16)] {
+            let budget = Arc::new(Budget::new(limit_kib << 10));
+            let _held = budget.charge(held_kib << 10);
+            assert_eq!(budget.step(), step_kib << 10);
+        }
+    }
+
+    #[test]
     fn charges_come_and_go() {
         let budget = Arc::new(Budget::new(100));
         let first = budget.charge(50);
-        assert!(!budget.is_tight());
         let second = budget.charge(50);
-        assert!(budget.is_tight() && !budget.is_over());
+        assert!(!budget.is_over());
         let third = budget.charge(1);
         assert!(budget.is_over());
         budget.set_limit(500);
-        assert!(!budget.is_tight());
+        assert!(!budget.is_over());
         budget.set_limit(100);
         drop((first, third));
-        assert_eq!((budget.held(), budget.is_tight()), (50, false));
+        assert_eq!(budget.held(), 50);
         drop(second);
         assert_eq!(budget.held(), 0);
     }

@@ -20,9 +20,6 @@ use crate::{
     tcp_info::TcpInfoReader,
 };
 
-/// Bytes to receive at a time while memory is scarce.
-const TIGHT_STEP: u32 = 16 * 1024;
-
 /// Generations of tokens that do not belong to connections.
 const LISTENER: u32 = u32::MAX;
 const MAILBOX: u32 = u32::MAX - 1;
@@ -101,16 +98,6 @@ impl Tools {
 
     pub(super) fn read_clock(&mut self) {
         self.now_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    }
-
-    /// Maximum number of bytes to receive at a time; small while memory is
-    /// scarce.
-    pub(super) fn step(&self) -> u32 {
-        if self.shared().budget.is_tight() {
-            TIGHT_STEP
-        } else {
-            u32::MAX
-        }
     }
 
     /// Waits for a connect through the extension, for a connection that has chosen its endpoint at

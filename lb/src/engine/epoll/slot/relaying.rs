@@ -42,7 +42,7 @@ impl Slot {
     /// Receives into a pipe, or into the shared buffer after the bytes that must
     /// be sent first.
     pub(super) fn receive(&mut self, from: Side, limit: u32, turn: &mut Turn, tools: &mut Tools) {
-        let step = tools.step();
+        let step = tools.shared().budget.step();
         // With urgent bytes, the two ways of receiving differ.
         let is_for_pipe = limit as usize == MAX_RECEIVE && step > limit && !self.is_urgent;
         let piped = if is_for_pipe {
