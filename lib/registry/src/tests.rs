@@ -1,5 +1,3 @@
-use std::os::unix::fs::PermissionsExt;
-
 use serde_json::{Value, json};
 
 use super::*;
@@ -86,9 +84,13 @@ async fn a_helper_that_is_missing_is_an_error() {
 /// Runs a helper that is a script, given by its path.
 async fn helped(script: &str) -> Result<Option<Value>, RegistryError> {
     let dir = tempfile::tempdir().unwrap();
-    let bin = dir.path().join("helper");
-    fs::write(&bin, format!("#!/bin/sh\nread registry\n{script}\n")).unwrap();
-    fs::set_permissions(&bin, fs::Permissions::from_mode(0o755)).unwrap();
+    let (source, bin) = (dir.path().join("source"), dir.path().join("helper"));
+    fs::write(&source, format!("#!/bin/sh\nread registry\n{script}\n")).unwrap();
+    // A child of another test may inherit a file that this process writes, which then cannot run.
+    let copied = std::process::Command::new("install")
+        .args([&source, &bin])
+        .status();
+    assert!(copied.unwrap().success());
     let found = ask_program(
         bin.as_os_str(),
         "docker-credential-test",
