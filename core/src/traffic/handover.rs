@@ -24,13 +24,28 @@ pub(crate) fn advance(state: &State, now: Timestamp) -> Vec<Command> {
     let moving = state
         .services()
         .filter(|it| it.former_ports.is_some() && !it.removing);
-    let ready = moving.filter(|service| is_ready(state, service, now));
+    let ready =
+        moving.filter(|service| is_ready(state, service, now) && !awaits_heir(state, service, now));
     ready
         .map(|service| Command::HandOver {
             id: service.id.clone(),
             expected: service.version,
         })
         .collect()
+}
+
+/// Whether another service gets one of its former ports, and is not ready. No gate covers this if that service had to wait
+/// for the steps of this one.
+pub(crate) fn awaits_heir(state: &State, service: &Service, now: Timestamp) -> bool {
+    let is_given = |new: &PortSpec| {
+        service
+            .settled_ports()
+            .any(|old| old.conflict(new).is_some() && !old.is_among(&service.spec.ports))
+    };
+    let mut others = state
+        .services()
+        .filter(|it| !it.removing && it.id != service.id);
+    others.any(|heir| heir.added_ports().any(is_given) && !is_ready(state, heir, now))
 }
 
 fn is_ready(state: &State, service: &Service, now: Timestamp) -> bool {

@@ -71,6 +71,13 @@ pub(super) fn advance(
                 Ok(command) => commands.push(command),
                 Err(failure) => refusal = Some(failure),
             }
+        } else if gate.is_closed && deployment.failure.is_none() {
+            let name = &service.spec.name;
+            refusal = Some(Failure {
+                service: String::new(),
+                reason: format!("another command has changed service {name} in the meantime"),
+                task: None,
+            });
         }
         if let Some(report) = report_on(reports, service) {
             report.progress.waits_for = missing;
@@ -126,12 +133,9 @@ fn failure(
             }
         }
     }
-    gate.is_closed.then(|| Failure {
+    (gate.is_closed && deployment.failure.is_some()).then(|| Failure {
         service: String::new(),
-        reason: match deployment.failure {
-            Some(_) => format!("service {name} {keeps}"),
-            None => format!("another command has changed service {name} in the meantime"),
-        },
+        reason: format!("service {name} {keeps}"),
         task: None,
     })
 }

@@ -71,6 +71,7 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
         && !service.is_held()
         && !service.is_updating()
         && !running.is_empty()
+        && !crate::handover::awaits_heir(case.state, service, case.now)
     {
         return await_handover(case, closed.first(), report);
     }

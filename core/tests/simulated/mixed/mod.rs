@@ -84,6 +84,54 @@ fn a_hold_replaces_old_tasks_whose_port_another_service_has_taken() {
     assert_eq!(play(scenario, Trace::Off).breaches, []);
 }
 
+#[test]
+fn no_service_waits_for_one_whose_gate_another_command_has_closed() {
+    let scenario = "
+        cluster 4
+        file web step=exit=9s
+        file worker
+        file api blue-green
+        file api route=/
+        deploy app:2
+        file web route=/
+        file api route=/api
+        deploy app:4
+        update api force";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
+#[test]
+fn a_route_whose_last_task_has_just_ended_may_move() {
+    let scenario = "
+        cluster 3 stop-time=4s
+        file web port=80:80
+        deploy app:1
+        run 8s
+        deploy app:2
+        run 3s
+        file web route=/
+        deploy app:4 web:does=crash=0s
+        run 6s
+        stack-rollback";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
+#[test]
+fn a_route_stays_until_an_heir_that_waited_for_the_owners_step_is_ready() {
+    let scenario = "
+        cluster 4 seed=468706
+        file web route=/ step=exit=9s monitor=2s
+        file api
+        deploy app:1
+        run 37s
+        file web route=/old
+        file api route=/
+        deploy app:4
+        run 15s
+        power-off n2";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }

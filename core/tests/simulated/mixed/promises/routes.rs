@@ -1,6 +1,7 @@
 //! Promises about the routing table.
 
 use swarmlet_core::endpoints::{EndpointState, Listener};
+use swarmlet_core::model::Task;
 
 use super::{Breach, Sight, Watch};
 
@@ -32,8 +33,8 @@ impl Watch for RoutesWait {
         };
         for path in ["/", "/api"] {
             if let Some((old, new)) = route(&self.before, path).zip(route(now, path))
-                && works(old)
-                && !works(new)
+                && works(sight, old)
+                && !works(sight, new)
                 && !is_known(new)
                 && is_asked(new)
                 // A user who rolls back a single service may close its route.
@@ -57,9 +58,11 @@ fn route<'a>(listeners: &'a [Listener], path: &str) -> Option<&'a Listener> {
     matching.max_by_key(|it| it.options.prefix().len())
 }
 
-fn works(listener: &Listener) -> bool {
+/// An earlier table may list a task that has ended since.
+fn works(sight: &Sight<'_>, listener: &Listener) -> bool {
     listener
         .endpoints
         .iter()
-        .any(|it| it.state == EndpointState::Ready)
+        .filter(|it| it.state == EndpointState::Ready)
+        .any(|it| sight.state.task(&it.task).is_some_and(Task::is_live))
 }
