@@ -14,7 +14,8 @@
 //! - A failure that lasts is told once. Further failures of the same object are counted, and told after a quiet time.
 //! - The end of a failure is told after a pause, which doubles each time the object recovers. This bounds the messages
 //!   about an object that comes and goes. A new failure waits at most for that pause, and not at all once the end was told.
-//! - After a burst of [`BURST`] messages, there is at most one per [`PACE`]. It has all incidents that are due.
+//! - After a burst of [`BURST`] messages, there is at most one per [`PACE`]. It has all incidents that are due. A
+//!   message that has only ends counts a tenth.
 //! - The record is bounded. What it gives up is counted, and the next delivered message and `doctor` name the number.
 //!
 //! # Failures
@@ -298,7 +299,13 @@ pub fn end(notifier: &mut Notifier, sent: &Message, result: Result<(), String>, 
             });
         }
         notifier.lost = notifier.lost.saturating_sub(sent.lost);
-        notifier.paced_until = notifier.paced_until.max(now).after(PACE);
+        // Good news must not use up the burst, and so delay the next failure.
+        let cost = if sent.incidents.is_empty() {
+            PACE / BURST
+        } else {
+            PACE
+        };
+        notifier.paced_until = notifier.paced_until.max(now).after(cost);
     }
     tested(notifier, result);
 }

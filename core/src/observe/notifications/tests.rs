@@ -344,6 +344,20 @@ fn many_failures_share_few_messages_and_none_is_missing() {
 }
 
 #[test]
+fn ends_do_not_delay_the_next_failure() {
+    let mut it = Watched::new();
+    for (number, well) in [(1, 15), (2, 15), (3, 15), (1, 25), (2, 25), (3, 25)] {
+        it.world.node_is(number, NodeState::Down);
+        it.run(5);
+        it.world.node_is(number, NodeState::Ready);
+        it.run(well);
+    }
+    it.fail_move("volume db");
+    it.run(5);
+    assert_eq!(it.posted.len(), 13, "{:?}", it.told());
+}
+
+#[test]
 fn the_record_is_bounded_and_counts_what_does_not_fit() {
     let mut it = Watched::new();
     for number in 0..MAX_INCIDENTS + 5 {
