@@ -116,9 +116,7 @@ impl Manager {
         let store = Store::from_environment();
         // The state is worth having even if the images fail, as they may when most hosts are lost.
         let saved = self.inner.images().save(&store, &state, &target).await;
-        let mut upload = store.put(&target).await.map_err(failed)?;
-        upload.write(&sealed).await.map_err(failed)?;
-        upload.finish().await.map_err(failed)?;
+        store.put_bytes(&target, &sealed).await.map_err(failed)?;
         let location = target.to_string();
         let warnings = match saved
             .map_err(|error| format!("{location} has the cluster, but not all its images: {error}"))

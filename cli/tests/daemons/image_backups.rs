@@ -191,3 +191,16 @@ fn slow_images_return_to_new_hosts_without_a_client_and_lost_ones_block_nothing(
     let said = ok(1, &format!("cluster backup --with-images {root}/file"));
     assert!(said.contains("Backed up 1 image "), "{said}");
 }
+
+#[test]
+fn slow_one_object_is_written_and_restored_without_the_permission_to_list() {
+    let (cluster, aws) = start(1);
+    let ok = |line: &str| cluster.ok(0, &words(line));
+    let [_, layer] = push(&cluster, 0, 1);
+    ok("service create -d --name=web --replicas=0 shop:1");
+    aws.account().denied.insert("s3:ListBucket");
+    ok("cluster backup s3://shop/one.backup");
+    assert_eq!(keys(&aws, &layer).len(), 1);
+    ok("service update -d --label-add later=1 web");
+    ok("cluster restore --yes s3://shop/one.backup");
+}

@@ -79,7 +79,7 @@ impl Backup {
 }
 
 async fn list(folder: Location) -> Result<SavedBlobs, Status> {
-    let entries = Store::from_environment().list(&folder).await;
+    let entries = Store::from_environment().list_if_allowed(&folder).await;
     let entries = entries.map_err(|error| Status::failed_precondition(error.to_string()))?;
     let digests = entries
         .iter()

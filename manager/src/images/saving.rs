@@ -51,7 +51,9 @@ impl ImageStore {
         let key = cluster_backup::key(state).map_err(plain)?;
         let (folder, index) = backups::places_of(backup, &cluster.id);
         if let Some(index) = index {
-            put(store, &index, &backups::index(&wanted)).await?;
+            store
+                .put_bytes(&index, backups::index(&wanted).as_bytes())
+                .await?;
         }
         let (present, mut lost) = (after_sweeps(store, &folder).await?, BTreeSet::new());
         for digest in wanted {
@@ -157,7 +159,9 @@ impl ImageStore {
         let number = random::bits().map_err(|error| error.to_string())?;
         let sign = folder.join(&format!("{SWEEP}{number:x}"));
         let remove = async {
-            put(store, &sign, "The leader removes unused layers.\n").await?;
+            store
+                .put_bytes(&sign, b"The leader removes unused layers.\n")
+                .await?;
             let (unnamed, sets) = self.unnamed(store, &own, good).await?;
             let may_upload =
                 |it: &BackupSet| it.items.contains_key(&Item::Images) && !it.has_cluster();
@@ -202,7 +206,7 @@ impl ImageStore {
 
 /// The blobs in a folder with their sizes, once no sweep runs that may have missed the caller's index.
 async fn after_sweeps(store: &Store, folder: &Location) -> Result<BTreeMap<Digest, u64>, Failure> {
-    let mut signs = store.list(folder).await?;
+    let mut signs = store.list_if_allowed(folder).await?;
     signs.retain(|entry| entry.name.starts_with(SWEEP));
     let end = Instant::now() + SWEEP_LIMIT.1;
     for sign in signs.iter().map(|entry| folder.join(&entry.name)) {
@@ -216,7 +220,7 @@ async fn after_sweeps(store: &Store, folder: &Location) -> Result<BTreeMap<Diges
         }
     }
     // A listing is not from one moment: a sweep may have ended between two pages of the first one.
-    let entries = store.list(folder).await?.into_iter();
+    let entries = store.list_if_allowed(folder).await?.into_iter();
     Ok(entries
         .filter_map(|it| Some((blob_named(&it.name)?, it.bytes)))
         .collect())
@@ -228,12 +232,6 @@ async fn read_index(store: &Store, place: Location) -> Result<Vec<Digest>, Failu
     let text = text.map_err(|error| format!("{place}: {error}"))?;
     let damaged = || format!("{place} is damaged: remove its set").into();
     backups::read_index(&text).ok_or_else(damaged)
-}
-
-async fn put(store: &Store, place: &Location, text: &str) -> Result<(), StoreError> {
-    let mut upload = store.put(place).await?;
-    upload.write(text.as_bytes()).await?;
-    upload.finish().await.map(drop)
 }
 
 /// Reads a sealed blob to its end.

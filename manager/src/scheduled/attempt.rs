@@ -106,9 +106,7 @@ impl Attempt<'_> {
     }
 
     async fn mark(&self, item: &Item, text: &[u8]) -> Result<(), StoreError> {
-        let mut upload = self.store.put(&self.place_of(item)).await?;
-        upload.write(text).await?;
-        upload.finish().await.map(drop)
+        self.store.put_bytes(&self.place_of(item), text).await
     }
 
     /// Stores the cluster's backup, also if a volume has failed. `known` is the set from before this attempt.

@@ -161,9 +161,7 @@ impl ScheduleService {
 /// Uses the permissions that backups, restores and the removal of sets need.
 async fn try_out(probe: &Location) -> Result<(), StoreError> {
     let store = Store::from_environment().impatient();
-    let mut upload = store.put(probe).await?;
-    upload.write(b"swarmlet\n").await?;
-    upload.finish().await?;
+    store.put_bytes(probe, b"swarmlet\n").await?;
     let read = store.get(probe).await.map(drop);
     store.delete(probe).await?;
     read?;

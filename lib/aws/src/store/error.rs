@@ -12,6 +12,9 @@ pub enum StoreError {
     /// The store answered, and has no such file, object or backup.
     #[error("{0}")]
     Missing(String),
+    /// The credentials lack a permission. The backup may exist.
+    #[error("{0}")]
+    Denied(String),
     /// Every other failure. The backup may exist.
     #[error("{0}")]
     Failed(String),
@@ -64,6 +67,10 @@ impl StoreError {
             },
             _ => error.to_string(),
         };
-        Self::Failed(format!("cannot {verb} {location}: {reason}"))
+        let text = format!("cannot {verb} {location}: {reason}");
+        match error {
+            AwsError::Denied { .. } => Self::Denied(text),
+            _ => Self::Failed(text),
+        }
     }
 }

@@ -188,6 +188,21 @@ impl Store {
         probed.map_err(|error| StoreError::of_bucket("write", location, &error))
     }
 
+    /// Stores a small object.
+    pub async fn put_bytes(&self, location: &Location, bytes: &[u8]) -> Result<(), StoreError> {
+        let mut upload = self.put(location).await?;
+        upload.write(bytes).await?;
+        upload.finish().await.map(drop)
+    }
+
+    /// Like [`list`](Self::list), but credentials that may only read or write objects find nothing.
+    pub async fn list_if_allowed(&self, location: &Location) -> Result<Vec<Entry>, StoreError> {
+        match self.list(location).await {
+            Err(StoreError::Denied(_)) => Ok(Vec::new()),
+            listed => listed,
+        }
+    }
+
     /// Discards what unfinished uploads have left below a directory or prefix. Uploads that still run there fail.
     pub async fn discard_unfinished(&self, location: &Location) -> Result<(), StoreError> {
         const VERB: &str = "remove unfinished uploads from";
