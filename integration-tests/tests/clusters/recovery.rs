@@ -103,6 +103,22 @@ fn the_backup_of_an_empty_database_does_not_displace_the_good_one() -> Result<()
 }
 
 #[test]
+fn a_shrunk_backup_is_reported_for_as_long_as_the_larger_one_is_kept() -> Result<()> {
+    let shop = Shop::open(&POSTGRES)?;
+    shop.sql("DELETE FROM orders")?;
+    shop.ok("swarmlet cluster backups run; swarmlet cluster backups run")?;
+    shop.ok("swarmlet cluster backups run 2>&1 | grep 'no data is missing'")?;
+    shop.ok("(swarmlet doctor || :) | grep 'shop_data has shrunk'")?;
+    let said = shop.refused("swarmlet volume restore --yes shop_data", "--set")?;
+    let larger = said.lines().find(|it| it.starts_with("  swarmlet "));
+    shop.ok(larger.unwrap())?;
+    ensure!(shop.first_rows()? == shop::FIRST_ROWS);
+    let said = shop.ok("swarmlet cluster backups run; swarmlet doctor || :")?;
+    ensure!(!said.contains("shrunk"), "{said}");
+    Ok(())
+}
+
+#[test]
 fn backups_of_version_0_2_are_restored() -> Result<()> {
     let old = release(FORMAT_3)?;
     let mut shop = Shop::new(&POSTGRES)?;

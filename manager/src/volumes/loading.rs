@@ -29,6 +29,9 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// The time for a server to stop, unless its service has one. Some write their data only then.
 const SAVE_WITHIN: Duration = Duration::from_secs(120);
 
+/// A smaller dump may consist of its format alone, as a tar archive of 10 KiB does.
+const LEAST_COMPARED: u64 = 32 * 1024;
+
 const POLL: Duration = Duration::from_millis(250);
 
 /// All that is needed to load one dump.
@@ -41,6 +44,8 @@ pub(super) struct Loading {
     listener: VolumeListener,
     /// Whether the volume was empty then, and is not known to be a database.
     may_be_empty: bool,
+    /// The command of the volume's mark, if the backup carries another one.
+    marked: Option<String>,
 }
 
 impl Loading {
@@ -83,6 +88,9 @@ impl Loading {
         }
         Ok(Some(Self {
             service: loader.service().to_owned(),
+            marked: loader
+                .command()
+                .filter(|it| *it != command && request.load_with.is_none()),
             may_be_empty: opened.label(BYTES) == Some("0")
                 && Dump::load_script(&command) == command,
             command,
@@ -109,7 +117,11 @@ impl Volumes {
         loading: &Loading,
         operation: &Operation,
         node: &mut NodeLink,
+        dump_bytes: u64,
     ) -> Result<v1::VolumeReply> {
+        if let Some(marked) = &loading.marked {
+            self.note(format!("the backup has its own load command; to use the present one, pass --load-with and: {marked}"));
+        }
         let (id, service) = (loader::job_id(&operation.id), &loading.service);
         self.note(format!(
             "starting {service} on an empty volume, without a network"
@@ -146,6 +158,11 @@ impl Volumes {
         let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
         let mut files = node.ask(collect).await?;
         files.warnings = warnings;
+        if files.bytes.saturating_mul(4) < dump_bytes && dump_bytes >= LEAST_COMPARED {
+            files.warnings.push(format!(
+                "a dump of {} has left only {} in the volume: check the data. A server such as Redis overwrites the \
+                 loaded files when it stops", super::size(dump_bytes), super::size(files.bytes)));
+        }
         if files.files == 0 && !loading.may_be_empty {
             return Err(failed(format_args!(
                 "the load has written no file to the volume, so nothing has changed: check the load command, and that \

@@ -199,7 +199,9 @@ impl Volumes {
             let mut staged = self.stage(operation, opened, &mut node).await?;
             let services = driven.hold().await?;
             if let Some(loading) = &loading {
-                staged = self.make_files(loading, operation, &mut node).await?;
+                staged = self
+                    .make_files(loading, operation, &mut node, staged.bytes)
+                    .await?;
             }
             driven.take(Action::Install, Phase::Installing).await?;
             Ok((staged, services))
@@ -242,7 +244,7 @@ impl Volumes {
             let mut staged = self.stage(&driven.operation, opened, &mut node).await?;
             if let Some(loading) = &loading {
                 staged = self
-                    .make_files(loading, &driven.operation, &mut node)
+                    .make_files(loading, &driven.operation, &mut node, staged.bytes)
                     .await?;
             }
             driven.take(Action::Succeed, Phase::Succeeded).await?;

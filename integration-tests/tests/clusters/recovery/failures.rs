@@ -89,6 +89,8 @@ fn loads_fail(shop: &Shop, client: &Client<'_>) -> Result<()> {
         &format!("{RESTORE} --load postgres"),
         "--load-with postgres",
     )?;
+    shop.ok("swarmlet volume backup shop_data large.backup --dump 'busybox head -c 300000000 /dev/zero' --load 'cat >/dev/null'
+         swarmlet volume verify shop_data large.backup 2>&1 | grep 'has left only'")?;
     ensure!(tasks()? == before, "a task was replaced");
     shop.refused(&format!("{RESTORE} {load}"), "division by zero")?;
     client.finds(&rows)?;
