@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use swarmlet_core::model::{Availability, Location, Timestamp};
+use swarmlet_core::model::{Availability, Location, Timestamp, Volume};
 use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
 
 use super::{backup_images, backup_key};
@@ -233,7 +233,7 @@ fn ask(plan: &v1::RestoreClusterResponse) -> Result<()> {
 async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<()> {
     let list = async || call(client.backups().list_returning(v1::ListReturningRequest {})).await;
     let _wait = Wait::open("the data of the volumes");
-    let mut is_first = true;
+    let (mut is_first, mut doubted) = (true, Vec::new());
     loop {
         let pending = repeat(&list).await?.volumes;
         if std::mem::take(&mut is_first) && !pending.is_empty() {
@@ -249,11 +249,18 @@ async fn wait_for_volumes(mut awaited: Vec<String>, client: &Client) -> Result<(
         {
             let volumes = client.volumes(None).await?;
             match volumes.iter().find(|volume| volume.name == name) {
+                Some(it) if it.identity.as_deref() == Some(Volume::LOST) => doubted.push(name),
                 Some(volume) => print(&format!("Volume {name} is on {}.\n", volume.hostname))?,
                 None => eprintln!("WARNING: volume {name} was removed before it was restored"),
             }
         }
         if pending.is_empty() {
+            ensure!(
+                doubted.is_empty(),
+                "the cluster is restored, but the tasks of these volumes wait until you choose a copy: {}; \
+                 `swarmlet doctor` has the commands",
+                doubted.join(", ")
+            );
             return Ok(());
         }
         if pending.values().all(|error| !error.is_empty()) {

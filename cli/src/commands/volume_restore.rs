@@ -40,7 +40,7 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
     let location = saved.location.as_ref().map_or(Some(String::new()), bucket);
     ensure!(
         location.is_some() || saved.set.is_none(),
-        "a file is one backup: leave out --set, or the file"
+        "--set works with a bucket, or without a path: in a directory, name the file SET/volumes/NAME.backup"
     );
     let key = saved.key_file.as_ref().map(|path| {
         let key = crate::small_file::text(path);
@@ -182,7 +182,8 @@ async fn open(path: &str) -> Result<(Source, bool)> {
     let found = file.metadata().await?;
     ensure!(
         !found.is_dir(),
-        "it is a directory: name a backup, or pack the files with `tar -C {path} -cf FILE .`"
+        "it is a directory: if it has backups, name a file SET/volumes/NAME.backup. Only if it has the volume's own \
+         files, pack them with `tar -C {path} -cf FILE .`"
     );
     Ok((Box::pin(file), found.is_file()))
 }

@@ -63,7 +63,7 @@ impl VolumeUsers {
             .map(|(node, _)| node.description.hostname.clone())
             .collect();
         let operation = self.state.operation_on(&volume.name).map(|it| it.kind);
-        let is_doubted = volume.identity.as_deref() == Some(Volume::LOST);
+
         let word = match (operation, presence(&self.state, &volume)) {
             _ if volume.is_per_node => "on several nodes",
             (Some(OperationKind::Backup), _) => "backing up",
@@ -71,11 +71,9 @@ impl VolumeUsers {
             (Some(OperationKind::Move), _) => "moving",
             (Some(OperationKind::Load), _) => "loading",
             (Some(OperationKind::Verify), _) => "verifying",
-            (None, _) if swarmlet_core::volumes::newer_host(&self.state, &volume).is_some() => {
-                "in doubt"
-            }
+            (None, _) if swarmlet_core::volumes::is_in_doubt(&self.state, &volume) => "in doubt",
             (None, Presence::Missing) => "missing",
-            (None, Presence::Replaced) if is_doubted => "in doubt",
+
             (None, Presence::Replaced) => "replaced",
             (None, Presence::Unknown | Presence::Present) => state(node, tasks.is_empty()),
         };

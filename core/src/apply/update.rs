@@ -392,7 +392,7 @@ pub(crate) fn rollback_spec<'a>(
 /// Whether tasks of the previous specification can still start. Unlike a rollback, they claim no published port.
 pub(crate) fn can_run_previous(state: &State, service: &Service) -> bool {
     let spec = service.previous_spec.as_deref();
-    spec.is_some_and(|it| network::check(state, it).is_ok() && file::check(state, it).is_ok())
+    spec.is_some_and(|it| super::is_usable(state, it))
 }
 
 /// Why a service has no previous specification. As in Docker, a second rollback undoes the first one if the

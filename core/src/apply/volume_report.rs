@@ -10,6 +10,7 @@ use crate::model::{
     NodeId, NodeVolumes, ReportedVolume, Timestamp, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
 };
 use crate::rules::volume::{agree, heir, newest_stamp};
+use crate::rules::{RECOVERY, is_in_force};
 use crate::state::State;
 
 /// For how long after a restore a new node may be a host that joins again: old managers must, and so must hosts that
@@ -43,9 +44,11 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     let is_recent = incarnation > 0 && change.at < Timestamp(incarnation).after(REJOIN_WITHIN);
     if was_restored || (is_first && is_recent) {
         changed.extend(doubt_sources(state, change, node, &new));
-    }
-    if was_restored || (is_first && incarnation > 0) {
-        for copy in report.present.iter().filter(|it| it.stamp.is_some()) {
+        let copies = state
+            .node_volumes(node)
+            .into_iter()
+            .flat_map(|it| &it.volumes);
+        for copy in Vec::from_iter(copies.filter(|it| it.stamp.is_some()).cloned()) {
             // A backup may have taken the place of this copy, because its node was late.
             let is_superseded = |it: &Volume| it.created_at.0 >= incarnation && it.node != *node;
             let is_late = was_restored
@@ -107,6 +110,13 @@ pub(super) fn doubt_overtaken(state: &mut State, change: Change, name: &str) -> 
 fn doubt(state: &mut State, change: Change, name: &str) -> Vec<Changed> {
     let volume = state.volume(name).filter(|it| !it.is_per_node);
     match volume.map(|it| it.node.clone()) {
+        // A restore removes the manager whose address the new host has.
+        Some(node) if state.node(&node).is_none() && is_in_force(state, RECOVERY) => {
+            if let Some(volume) = state.volumes.get_mut(name).map(Arc::make_mut) {
+                (volume.identity, volume.version) = (Some(Volume::LOST.to_owned()), change.index);
+            }
+            vec![Changed::Volume(name.to_owned())]
+        }
         Some(node) => volume::give(state, change, name, &node, Volume::LOST),
         None => Vec::new(),
     }

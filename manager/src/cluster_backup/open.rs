@@ -169,7 +169,10 @@ impl Backup {
                     .larger_than(saved)
                     .map(|it| (it, "an earlier backup of more than twice the size"));
                 if let Some((other, what)) = larger.or(other) {
-                    let remark = format!("`{restore} --set {}` restores {what}", other.set_name());
+                    let remark = format!(
+                        "`swarmlet volume restore {name} {}` restores {what}",
+                        other.location
+                    );
                     self.manual.insert(name.clone(), remark);
                 }
                 self.volumes.insert(name, saved.set);

@@ -211,11 +211,14 @@ async fn of_cluster(
         }
     }
     shown.extend(listed.into_iter().filter_map(|it| cluster::shown(it, own)));
-    if shown.iter().all(|it| it.level == Level::Ok) {
+    // A volume may be left out of the backups on purpose.
+    if shown
+        .iter()
+        .all(|it| it.level == Level::Ok || it.subject == "backups")
+    {
         shown.push(Finding::ok("cluster", "no known problems"));
-    } else {
-        shown.sort_by_key(|it| (it.level != Level::Ok, it.elsewhere));
     }
+    shown.sort_by_key(|it| (it.level != Level::Ok, it.elsewhere));
     shown
 }
 

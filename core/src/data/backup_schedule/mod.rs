@@ -189,9 +189,10 @@ fn is_named(service: &Service, source: &str, name: &str) -> bool {
 }
 
 /// The number of sets to keep for a schedule that is turned on again without one. The default could remove most of them.
+/// It has room for the set that is due at once.
 #[must_use]
 pub fn keep_for(complete_sets: usize) -> u32 {
-    u32::try_from(complete_sets)
+    u32::try_from(complete_sets + 1)
         .unwrap_or(MAX_KEEP)
         .clamp(DEFAULT_KEEP, MAX_KEEP)
 }

@@ -304,7 +304,8 @@ pub fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
         return Ok(());
     };
     Err(Refused(format!(
-        "a task may still write to volume {name} on {host}, which is down but still answers: start swarmlet there, or \
+        "a task may still write to volume {name} on {host}, which is down but still answers: start swarmlet there, \
+         run `swarmlet leave --force` there and join it again with its data, or \
          stop the container and run `swarmlet node rm --force {host}`"
     )))
 }
@@ -340,7 +341,11 @@ fn suitable<'a>(state: &'a State, volumes: &[String]) -> Result<&'a Node, Refuse
     let nodes = nodes.filter(|node| check_target(state, volumes, node).is_ok());
     let cost = |node: &&Node| {
         let tasks = state.tasks_on(&node.id).filter(|task| task.is_live());
-        (!node.admits_global_tasks(), tasks.count())
+        // A restore replaces a copy, which may be newer than the backup.
+        let has_copy = volumes
+            .iter()
+            .any(|it| state.reported_volume(&node.id, it).is_some());
+        (!node.admits_global_tasks(), has_copy, tasks.count())
     };
     nodes.min_by_key(cost).ok_or_else(|| {
         Refused(format!(

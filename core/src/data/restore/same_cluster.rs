@@ -188,6 +188,7 @@ fn services(
                 if spec.autoscale.is_some() && spec.autoscale == own.spec.autoscale {
                     spec.mode = own.spec.mode;
                 }
+                spec.keep_marks(&own.spec);
                 if spec == own.spec {
                     continue;
                 }

@@ -50,7 +50,7 @@ pub(crate) use advice::remedy;
 pub(crate) use drivers::check_drivers;
 pub use search::{external, outdated_choice};
 pub(crate) use search::{may_get, old_copies, other_copies, unconfirmed, unrecorded};
-pub use stamps::{newer_host, stamps_due};
+pub use stamps::{is_in_doubt, newer_host, stamps_due};
 
 use crate::command::Command;
 use crate::model::{

@@ -34,6 +34,13 @@ pub fn stamps_due(state: &State, node: &NodeId) -> Vec<ReportedVolume> {
     copies.filter_map(due).collect()
 }
 
+/// Whether a user must choose among the copies of a volume, even if the node of its record is gone.
+#[must_use]
+pub fn is_in_doubt(state: &State, volume: &Volume) -> bool {
+    volume.identity.as_deref() == Some(Volume::LOST)
+        && state.copies_of(&volume.name).next().is_some()
+}
+
 /// The host on which tasks have last used a volume that is in doubt, if stamps name another one than the record.
 #[must_use]
 pub fn newer_host<'a>(state: &'a State, volume: &Volume) -> Option<&'a str> {

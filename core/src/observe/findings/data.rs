@@ -61,9 +61,9 @@ fn absent(
     };
     let (kind, what, remedy) = match presence(state, volume) {
         Presence::Present => return Vec::new(),
-        Presence::Unknown => return unclear(),
+
         _ if state.operations().any(is_exchanged) => return unclear(),
-        Presence::Replaced if volume.identity.as_deref() == Some(Volume::LOST) => (
+        _ if volumes::is_in_doubt(state, volume) => (
             IN_DOUBT,
             "is in doubt: it may be outdated",
             format!(
@@ -71,6 +71,7 @@ fn absent(
                 volumes::newer_host(state, volume).unwrap_or("NODE")
             ),
         ),
+        Presence::Unknown => return unclear(),
         // Users delete the volumes of removed services with the engine's commands.
         _ if !in_use.contains(name) => return unclear(),
         Presence::Missing => (MISSING, "no longer exists", restore()),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{Availability, Node, NodeId, NodeState, Volume};
+use crate::model::{Availability, Node, NodeId, NodeState};
 use crate::state::State;
 use crate::volumes::{self, Presence};
 
@@ -105,10 +105,21 @@ fn reported<'a>(
             volumes::remedy(state, name, None)
         ));
     }
-    let is_doubted = |volume: &Volume| volume.identity.as_deref() == Some(Volume::LOST);
+    // Each copy may be newer than the backup.
+    if state
+        .volume(name)
+        .is_some_and(|it| volumes::is_in_doubt(state, it))
+    {
+        return Err(format!(
+            "volume {name} may be outdated on {}: compare the copies{}; if none is right, {}",
+            home.hostname,
+            volumes::other_copies(state, name),
+            volumes::remedy(state, name, None)
+        ));
+    }
     let what = match state.volume(name).map(|it| volumes::presence(state, it)) {
         Some(Presence::Missing) => "no longer exists",
-        Some(Presence::Replaced) if state.volume(name).is_some_and(is_doubted) => "may be outdated",
+
         Some(Presence::Replaced) => "was removed and created again",
         _ => {
             let reason = state

@@ -92,6 +92,28 @@ fn either_end_of_a_later_move_keeps_tasks_from_the_older_copy() {
 }
 
 #[test]
+fn a_later_move_from_a_removed_manager_is_noticed_and_no_restore_lands_on_it() {
+    let mut hosts = Hosts::restored(&[1]);
+    hosts.world.node_is(2, NodeState::Down);
+    hosts.world.ok(Command::RemoveNode { id: node_id(2) });
+    hosts.world.ok(Command::AddNode {
+        node: Box::new(node(3)),
+    });
+    hosts.connect(&[1]);
+    let World { state, now, .. } = &hosts.world;
+    let found = crate::findings::all(state, *now);
+    assert!(
+        found
+            .iter()
+            .any(|it| it.remedy.contains("volume use data n1"))
+    );
+    let plan = crate::operations::plan_restore(state, "data", None).unwrap();
+    assert_eq!(plan.target, Some(node_id(3)));
+    let reason = place(&mut hosts.world).unwrap_err();
+    assert!(reason.contains("use data n1`; if"), "{reason}");
+}
+
+#[test]
 fn the_choice_of_a_user_ends_the_doubt() {
     for number in [1, 2] {
         let mut hosts = Hosts::restored(&[1]);
@@ -140,21 +162,42 @@ fn a_backup_replaces_only_a_copy_that_is_still_given_up() {
 
 #[test]
 fn a_newer_copy_that_reports_after_the_return_of_a_backup_is_noticed() {
-    let mut hosts = Hosts::restored(&[1]);
-    let node = Box::new(node(3));
-    hosts.world.ok(Command::AddNode { node });
-    has(&mut hosts.world, 3, &[plain("data", "3")]);
-    hosts.world.ok(Command::UseVolume(copy(3, "3")));
-    hosts.connect(&[1]);
-    let reason = place(&mut hosts.world).unwrap_err();
-    assert!(
-        reason.starts_with("volume data may be outdated on n3"),
-        "{reason}"
-    );
-    assert_eq!(
-        outdated_choice(&hosts.world.state, "data", &node_id(1)),
-        None
-    );
+    for (later, late) in [(&[1][..], 1), (&[], 2)] {
+        let mut hosts = Hosts::restored(later);
+        let node = Box::new(node(3));
+        hosts.world.ok(Command::AddNode { node });
+        has(&mut hosts.world, 3, &[plain("data", "3")]);
+        hosts.world.ok(Command::UseVolume(copy(3, "3")));
+        hosts.connect(&[late]);
+        let reason = place(&mut hosts.world).unwrap_err();
+        assert!(
+            reason.starts_with("volume data may be outdated on n3"),
+            "{reason}"
+        );
+        assert_eq!(
+            outdated_choice(&hosts.world.state, "data", &node_id(late)),
+            None
+        );
+    }
+}
+
+#[test]
+fn the_stamp_of_a_new_node_counts_only_soon_after_the_restore() {
+    for (hours, is_doubted) in [(1, true), (25, false)] {
+        let mut hosts = Hosts::restored(&[1]);
+        hosts.world.pass(Duration::from_secs(hours * 3600));
+        let node = Box::new(node(3));
+        hosts.world.ok(Command::AddNode { node });
+        has(&mut hosts.world, 3, &hosts.disks[..1]);
+        let identity = hosts
+            .world
+            .state
+            .volume("data")
+            .unwrap()
+            .identity
+            .as_deref();
+        assert_eq!(identity != Some("2"), is_doubted);
+    }
 }
 
 #[test]

@@ -20,7 +20,12 @@ fn db(image: &str, mark: &[&str]) -> ServiceSpec {
 
 #[test]
 fn marks_survive_every_kind_of_rollback() {
-    let ways: [fn(&mut Shop, &[&str]); 4] = [
+    let ways: [fn(&mut Shop, &[&str]); 5] = [
+        |shop, mark| {
+            let backup = shop.world.state.clone();
+            shop.deploy(&[db("v2", mark)]);
+            shop.restore(&backup);
+        },
         |shop, mark| {
             shop.deploy(&[db("v2", mark)]);
             shop.roll_back(None).unwrap();

@@ -7,7 +7,7 @@ use crate::restore::plan;
 
 impl Shop {
     #[track_caller]
-    fn restore(&mut self, backup: &State) -> Vec<String> {
+    pub(super) fn restore(&mut self, backup: &State) -> Vec<String> {
         let mut planned = |state: &State| plan(state, backup, &Supply::default(), &mut self.random);
         let first = planned(&self.world.state).unwrap();
         for command in first.commands {
