@@ -61,7 +61,6 @@ fn absent(
     };
     let (kind, what, remedy) = match presence(state, volume) {
         Presence::Present => return Vec::new(),
-
         _ if state.operations().any(is_exchanged) => return unclear(),
         _ if volumes::is_in_doubt(state, volume) => (
             IN_DOUBT,

@@ -119,7 +119,6 @@ fn reported<'a>(
     }
     let what = match state.volume(name).map(|it| volumes::presence(state, it)) {
         Some(Presence::Missing) => "no longer exists",
-
         Some(Presence::Replaced) => "was removed and created again",
         _ => {
             let reason = state
