@@ -435,6 +435,14 @@ pub(crate) fn status_error(status: &Status) -> ClientError {
             ClientError::Unsupported(text)
         }
         Code::Unavailable => ClientError::Unavailable(text),
+        // Only an older leader cannot read a request of this program.
+        Code::InvalidArgument
+            if text.contains("needs a newer version") || text.contains("policy: unknown value") =>
+        {
+            ClientError::Refused(format!(
+                "this change needs a newer version of swarmlet on every node: see the versions in `swarmlet node ls`, and upgrade ({text})"
+            ))
+        }
         _ => ClientError::Refused(text),
     }
 }

@@ -347,6 +347,11 @@ impl Balancer {
             let front = both.map(|(target, redirected)| target.redirecting(redirected));
             published.vacate(front, &mut self.removed);
         }
+        let secure = table.redirects.iter().filter_map(|redirect| {
+            let gate = self.published.get(&redirect.to)?.gate();
+            Some((redirect.listen, Arc::downgrade(gate)))
+        });
+        self.https.set_secure_gates(secure.collect());
         self.https.close_unwanted();
     }
 

@@ -4,7 +4,7 @@
 //! to a thread of this module.
 //!
 //! ```text
-//! client --> handshake --+--> session --> forward --> pool --> dial     each HTTP request
+//! client --> handshake --+--> session --> forward --> admission, upstream --> pool, dial     each HTTP request
 //!                        |       | upgrade
 //!                        +--> tunnel                                    raw
 //! ```
@@ -23,7 +23,9 @@
 //!   an upgrade that both sides agreed to, and never for an upgrade to HTTP/2.
 //! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, it serves
 //!   one client.
-//! - An incomplete body ends with a reset of the connection or stream, in both directions.
+//! - A request that cannot be repeated is never sent twice. It reuses a connection only if the endpoint was seen to keep
+//!   connections open (`port/persistence.rs`).
+//! - An incomplete body ends with a reset of the connection or stream, in both directions; a gRPC call with `UNAVAILABLE`.
 //! - A client's permit includes one connection to an endpoint. Further streams and kept connections need further
 //!   permits, and leave a quarter to new clients.
 //!
@@ -37,16 +39,21 @@
 //! | an endpoint drains | its idle connections close at once, the others after their responses |
 //! | the balancer is replaced | HTTP/2 clients get GOAWAY. HTTP/1.1 clients get `Connection: close` with the next response, or a close after 3 s of silence. Tunnels continue. Session tickets are lost: their key belongs to the process. |
 
+mod admission;
+mod backlog;
 mod body;
 mod certificates;
 mod client;
+mod cookie;
 mod dial;
 mod escaped;
 mod exchange;
 mod forward;
+mod forwarded;
 mod grpc;
 mod handshake;
 mod headers;
+mod location;
 mod names;
 mod pool;
 mod refusal;
@@ -56,13 +63,16 @@ mod session;
 mod spelling;
 mod target;
 mod tunnel;
+mod upstream;
 mod wire;
 mod worker;
 
 use std::{
+    collections::HashMap,
     fmt,
+    net::IpAddr,
     os::fd::OwnedFd,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -76,13 +86,15 @@ use crate::{
     room::Permit,
     route::Routes,
     shared::Shared,
-    table::{Listener, Redirected, Table},
+    table::{ListenAddress, Listener, Redirected, Table},
 };
 
 /// The certificates and threads of all ports with a [`Front`].
 pub(crate) struct Https {
     shared: Arc<Shared>,
     certificates: ArcSwap<Certificates>,
+    /// For each port that redirects, the port with TLS.
+    secure_gates: ArcSwap<HashMap<ListenAddress, Weak<Gate>>>,
     /// Started when clients need them.
     workers: Mutex<Vec<Arc<Worker>>>,
     max_workers: usize,
@@ -109,6 +121,10 @@ pub(crate) struct Front {
     /// For clients that send no server name; only if all listeners begin with this name.
     default_name: Option<String>,
     accept_proxy: Vec<Network>,
+    /// The proxies that any route trusts.
+    trusted: Vec<Network>,
+    /// Whether any route has a guard, or a redirect to one name.
+    has_name_rules: bool,
     is_tls: bool,
     /// The sorted names, if the port has no listener and only redirects.
     redirected: Option<Vec<String>>,
@@ -118,6 +134,7 @@ impl Https {
     pub(crate) fn new(shared: Arc<Shared>, max_workers: usize) -> Self {
         Self {
             certificates: ArcSwap::default(),
+            secure_gates: ArcSwap::default(),
             workers: Mutex::default(),
             max_workers,
             parting: CancellationToken::new(),
@@ -130,6 +147,10 @@ impl Https {
     pub(crate) fn set_certificates(&self, table: &Table) {
         let next = self.certificates.load().updated(table);
         self.certificates.store(Arc::new(next));
+    }
+
+    pub(crate) fn set_secure_gates(&self, gates: HashMap<ListenAddress, Weak<Gate>>) {
+        self.secure_gates.store(Arc::new(gates));
     }
 
     /// Closes the idle connections to endpoints that get no more requests.
@@ -177,6 +198,18 @@ impl Gate {
         self.front.load_full()
     }
 
+    /// The front of the port with TLS to which this port redirects.
+    fn secure_front(&self) -> Option<Arc<Front>> {
+        let gates = self.front()?.https.secure_gates.load();
+        gates.get(&self.port.listen())?.upgrade()?.front()
+    }
+
+    /// Whether a route that clients of this port can reach trusts this proxy.
+    fn trusts(&self, peer: IpAddr) -> bool {
+        let mut fronts = self.front().into_iter().chain(self.secure_front());
+        fronts.any(|front| front.trusted.iter().any(|it| it.contains(peer)))
+    }
+
     pub(crate) fn set_front(&self, front: Option<Front>) {
         if front.is_some() {
             // The access log must not name the service of an earlier table.
@@ -205,12 +238,15 @@ impl Front {
         let default_name = first.names().first();
         let mut names = listeners.iter().map(|(one, _)| one.names().first());
         let is_clear = names.all(|name| name == default_name);
+        let settings = || listeners.iter().filter_map(|(one, _)| one.route.as_ref());
         Some(Self {
             https: Arc::clone(https),
             routes,
             first: Arc::clone(first_port),
             default_name: default_name.filter(|_| is_clear).cloned(),
             accept_proxy: first.accept_proxy.clone(),
+            trusted: settings().flat_map(|it| it.trust_proxy.clone()).collect(),
+            has_name_rules: settings().any(admission::has_name_rules),
             is_tls: first.tls.is_some(),
             redirected: None,
         })
@@ -226,6 +262,8 @@ impl Front {
             first: Arc::clone(&self.first),
             default_name: None,
             accept_proxy: self.accept_proxy.clone(),
+            trusted: Vec::new(),
+            has_name_rules: false,
             is_tls: false,
             redirected: Some(redirected.names),
         }

@@ -5,11 +5,14 @@
 //! once `update` has returned, no connection uses the previous table for its
 //! choice.
 
+mod affinity;
 mod endpoint;
 mod finished;
+mod persistence;
 mod requests;
 mod split;
 mod state;
+mod tally;
 mod times;
 mod wait;
 mod watch;
@@ -26,18 +29,19 @@ use std::{
 
 use arc_swap::{ArcSwap, Guard};
 
-use self::{
-    endpoint::Counters,
-    requests::Requests,
-    state::{Choice, Tracked},
-    wait::Gap,
-};
 pub(crate) use self::{
+    affinity::{Affinity, Visitor},
     endpoint::{Endpoint, Lease, find_removed},
     finished::Finished,
     split::Splits,
     wait::{Presence, Wait},
     watch::Watch,
+};
+use self::{
+    endpoint::Counters,
+    requests::Requests,
+    state::{Choice, Tracked},
+    wait::Gap,
 };
 use crate::{
     clock::now_ms,

@@ -83,6 +83,17 @@ impl<T: Clone> Routes<T> {
         Some(value)
     }
 
+    /// The routes that some path of a name leads to. Better names come first, and then shorter prefixes.
+    pub(crate) fn reachable(&self, name: &str) -> impl Iterator<Item = &T> + Clone {
+        let named = self.named(name).into_iter().flatten();
+        let levels = named
+            .chain([&self.nameless])
+            .scan(false, |is_complete, level| {
+                (!std::mem::replace(is_complete, level.find("").is_some())).then_some(level)
+            });
+        levels.flat_map(|level| level.sorted.iter().map(|(_, value)| value))
+    }
+
     /// Ignores case and a final dot. A star matches one label.
     fn named(&self, name: &str) -> [Option<&Prefixes<T>>; 2] {
         let mut name = Cow::Borrowed(name.strip_suffix('.').unwrap_or(name));

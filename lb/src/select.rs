@@ -137,6 +137,13 @@ impl Rotation {
         self.take_turn(|member| member.is_healthy() && keys.binary_search(&member.key).is_ok())
     }
 
+    /// Whether an endpoint is ready, and not ejected.
+    pub(crate) fn is_healthy(&self, key: EndpointKey) -> bool {
+        self.members
+            .iter()
+            .any(|member| member.key == key && member.is_healthy())
+    }
+
     /// Whether fewer than half of the ready endpoints are left. Then the cause
     /// is more likely this node's network than the endpoints, and the remaining
     /// endpoints would be overloaded. So ejections are ignored.

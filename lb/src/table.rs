@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::route::Redirected;
 pub use self::split::{Answers, GroupCounts, Split, SplitCounts};
 pub use self::{
-    route::Route,
+    route::{Credential, Route},
     tls::{Certificate, Redirect, Tls},
 };
 use crate::{network::Network, proxy};

@@ -22,6 +22,9 @@ pub struct Timeouts {
     /// For the complete head of an HTTP client's next request. The balancer then closes the
     /// connection, and resets it if this takes as long again.
     pub request: Duration,
+    /// How much longer a trusted proxy may be idle. The proxy must close first, or its request may cross the close:
+    /// Cloudflare closes after 900 s, and an Application Load Balancer after at most 4,000 s.
+    pub proxy_idle: Duration,
     /// Replaces `request` for HTTP/1.1 once the balancer has stopped listening.
     pub parting: Duration,
     /// How long an idle HTTP connection to an endpoint is kept. The default is below the limits of
@@ -62,6 +65,7 @@ impl Default for Timeouts {
             proxy_header: Duration::from_secs(5),
             handshake: Duration::from_secs(10),
             request: Duration::from_secs(75),
+            proxy_idle: Duration::from_secs(4_125),
             parting: Duration::from_secs(3),
             kept: Duration::from_secs(1),
             inspect: Duration::from_secs(20),

@@ -38,6 +38,7 @@ fn table(version: u64) -> TableReport {
             reason: "address in use".to_owned(),
         }],
         counted: vec![swarmlet_core::release::Counted {
+            cohorts: Vec::new(),
             service: swarmlet_core::model::ServiceId::from_random(1),
             round: swarmlet_core::model::Version(version),
             counts: Default::default(),

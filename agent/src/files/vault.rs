@@ -105,15 +105,18 @@ impl Vault {
         result.map_err(|source| StoreError::new(&self.path, source))
     }
 
-    /// Seals the certificates of a table, which come with their keys. The rest stays readable for `doctor`.
+    /// Seals the passwords of a table, and its certificates with their keys. The rest stays readable for `doctor`.
     pub(crate) fn seal_table(&self, mut table: Arc<Table>) -> Result<Arc<Table>, StoreError> {
         // Most tables have none, and need not be copied.
-        if table.https.certificates.is_empty() && table.https.challenges.is_empty() {
+        if table.https.certificates.is_empty()
+            && table.https.challenges.is_empty()
+            && table.https.passwords.is_empty()
+        {
             return Ok(table);
         }
         let failed = |source| StoreError::new(&self.path.with_file_name(TABLE), source);
-        for pem in certificates(Arc::make_mut(&mut table)) {
-            *pem = seal(&self.key, TABLE, pem).map_err(failed)?;
+        for secret in secrets(Arc::make_mut(&mut table)) {
+            *secret = seal(&self.key, TABLE, secret).map_err(failed)?;
         }
         Ok(table)
     }
@@ -121,23 +124,24 @@ impl Vault {
     /// Opens what [`seal_table`](Self::seal_table) has sealed. Otherwise the whole table counts as missing: a node would
     /// keep an incomplete one, because it accepts only newer versions from managers.
     pub(crate) fn open_table(&self, mut table: Table) -> Option<Table> {
-        for pem in certificates(&mut table) {
-            let Some(plain) = open(&self.key, TABLE, pem) else {
+        for secret in secrets(&mut table) {
+            let Some(plain) = open(&self.key, TABLE, secret) else {
                 tracing::warn!(
                     "the saved certificates cannot be opened; a manager will send the table again"
                 );
                 return None;
             };
-            *pem = plain.to_vec();
+            *secret = plain.to_vec();
         }
         Some(table)
     }
 }
 
-fn certificates(table: &mut Table) -> impl Iterator<Item = &mut Vec<u8>> {
+fn secrets(table: &mut Table) -> impl Iterator<Item = &mut Vec<u8>> {
     let https = &mut table.https;
     let all = https.certificates.iter_mut().chain(&mut https.challenges);
     all.map(|certificate| &mut certificate.pem.0)
+        .chain(https.passwords.iter_mut().map(|it| &mut it.content.0))
 }
 
 /// Makes the node's secrets and configs readable with another private key as well. Call this before that key replaces
@@ -305,6 +309,24 @@ mod tests {
         assert_eq!(none, Contents::default());
         vault.save(contents()).await.unwrap();
         dir
+    }
+
+    #[test]
+    fn the_passwords_of_a_table_are_sealed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (vault, _) = Vault::open(dir.path(), b"first").unwrap();
+        let mut table = Table::default();
+        table
+            .https
+            .passwords
+            .push(swarmlet_core::endpoints::Passwords {
+                id: FileId::from_random(1),
+                content: Content(b"ann:c4n4ry".to_vec()),
+            });
+        let sealed = vault.seal_table(Arc::new(table.clone())).unwrap();
+        let bytes = &sealed.https.passwords[0].content.0;
+        assert!(!bytes.windows(6).any(|window| window == b"c4n4ry"));
+        assert_eq!(vault.open_table((*sealed).clone()), Some(table));
     }
 
     #[tokio::test]

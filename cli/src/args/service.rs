@@ -69,16 +69,7 @@ pub(crate) struct CreateArgs {
     pub(crate) mode: ModeKind,
     /// Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in
     /// 30000-32767
-    ///
-    /// Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for
-    /// both forms, as in 443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with
-    /// certificates from Let's Encrypt, whose terms you accept by this), cert=SECRET (your own
-    /// certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain HTTP for these names),
-    /// path=/PREFIX (only requests below this path), strip-path (remove the prefix), trust-proxy=NETWORK,
-    /// repeatable (keep X-Forwarded-For and -Proto from this network), proxy-protocol=v1|v2 (send the address of the
-    /// client to the task), accept-proxy=NETWORK, repeatable (require a PROXY header from
-    /// clients in this network) and forward=kernel (forward plain TCP in the kernel, past the host's firewall)
-    #[arg(short, long, value_name = "PORT", value_parser = port)]
+    #[arg(short, long, value_name = "PORT", value_parser = port, long_help = crate::values::publish_help())]
     pub(crate) publish: Vec<PortSpec>,
     /// Connect the containers to a network, optionally with aliases of the service:
     /// NETWORK[:ALIAS,ALIAS]; or host for the node's own network, none for no network [default: the

@@ -164,6 +164,7 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
         return plan::show(vec![change], &args.plan, client).await;
     }
     let answer = call(client.control().rollback_service(request)).await?;
+    warn(&answer.warnings);
     print(&format!("{}\n", args.service))?;
     if !args.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Rollback)?];

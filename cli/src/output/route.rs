@@ -28,6 +28,8 @@ pub(crate) struct RouteRow {
     target_port: u16,
     strip_path: bool,
     trust_proxy: Vec<Cidr>,
+    /// All options, as `--publish` takes them.
+    options: Vec<String>,
     /// The route gets no requests yet, because its service is not ready for them.
     waiting: bool,
     #[serde(skip)]
@@ -97,6 +99,7 @@ fn row(service: &str, port: &PortSpec, host: &str) -> RouteRow {
         target_port: port.target,
         strip_path: route.strip_path,
         trust_proxy: route.trust_proxy.clone(),
+        options: route.option_texts(),
         waiting: false,
         id: format!("{protocol}://{host}:{}{path}", port.published),
     }
@@ -112,10 +115,8 @@ impl Row for RouteRow {
             Some(address) => SocketAddr::new(address, self.published_port).to_string(),
             None => self.published_port.to_string(),
         };
-        let mut options = Vec::from_iter(self.strip_path.then(|| "strip-path".to_owned()));
+        let mut options = self.options.clone();
         options.extend(self.waiting.then(|| "waiting".to_owned()));
-        let trusted = self.trust_proxy.iter();
-        options.extend(trusted.map(|network| format!("trust-proxy={network}")));
         vec![
             port,
             self.protocol.to_owned(),

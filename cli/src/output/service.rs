@@ -6,8 +6,8 @@ use serde::Serialize;
 use swarmlet_core::condition::{self, Word, at_once};
 use swarmlet_core::model::{
     Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, ResourceRequirements,
-    Resources, Service, ServiceMode, ServiceSpec, Strategy, Task, TaskState, Timestamp,
-    UnhealthyAction,
+    Resources, RouteOption, Service, ServiceMode, ServiceSpec, Strategy, Task, TaskState,
+    Timestamp, UnhealthyAction,
 };
 use swarmlet_core::triggers::next_run;
 
@@ -438,11 +438,15 @@ fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
             line("  Forwards:", if tls.raw { "raw bytes" } else { "HTTP" });
         }
         if let Some(route) = &port.options.route {
-            if route.strip_path {
-                line("  Strips path:", route.prefix());
-            }
-            for network in &route.trust_proxy {
-                line("  Trusts proxy:", &network.to_string());
+            for row in RouteOption::ALL {
+                for value in row.values(route) {
+                    let value = if *row == RouteOption::STRIP_PATH {
+                        route.prefix()
+                    } else {
+                        &value
+                    };
+                    line(&format!("  {}:", row.label), value);
+                }
             }
         }
         if let Some(version) = port.proxy_protocol {

@@ -1,11 +1,13 @@
 //! Published ports: `80:80`, `8080:80/tcp`, `published=8080,target=80,mode=host,protocol=tcp`;
 //! both forms accept the additional options `,forward=kernel`, `,proxy-protocol=v2`,
 //! `,accept-proxy=10.0.0.0/8`, `,tls=NAME[,NAME…][,cert=SECRET][,raw]`, and for routes
-//! `,host=NAME[,NAME…]`, `,path=/api[,strip-path]` and `,trust-proxy=10.0.0.0/8`.
+//! `,host=NAME[,NAME…]`, `,path=/api` and each [`RouteOption`].
 
 use std::net::IpAddr;
 
-use swarmlet_core::model::{Forward, PortMode, PortRoute, PortSpec, Protocol};
+use swarmlet_core::model::{
+    Forward, OptionKind, PortMode, PortRoute, PortSpec, Protocol, RouteOption,
+};
 
 use super::proxy_protocol;
 
@@ -25,12 +27,37 @@ pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
     for (key, value) in fields(options)? {
         if !balancer_option(&mut port, &key, value)? {
             return Err(format!(
-                "invalid field key: {key}: only tls, cert, raw, host, path, strip-path, trust-proxy, \
-                 proxy-protocol, accept-proxy and forward can follow {first}; the long form is published=…,target=…,{key}={value}"
+                "invalid field key: {key}: only {} and forward can follow {first}; the long form is \
+                 published=…,target=…,{key}={value}",
+                option_keys()
             ));
         }
     }
     Ok(port)
+}
+
+/// The long help of `--publish`.
+pub(crate) fn publish_help() -> String {
+    let routes: Vec<String> = RouteOption::ALL.iter().map(|row| row.usage()).collect();
+    format!(
+        "Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in \
+         30000-32767\n\n\
+         Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for both forms, as in \
+         443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with certificates from Let's Encrypt, whose terms you \
+         accept by this), cert=SECRET (your own certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain \
+         HTTP for these names), path=/PREFIX (only requests below this path), {}, proxy-protocol=v1|v2 (send the address \
+         of the client to the task), accept-proxy=NETWORK, repeatable (require a PROXY header from clients in this \
+         network) and forward=kernel (forward plain TCP in the kernel, past the host's firewall)",
+        routes.join(", ")
+    )
+}
+
+fn option_keys() -> String {
+    let routes: Vec<&str> = RouteOption::ALL.iter().map(|row| row.key).collect();
+    format!(
+        "tls, cert, raw, host, path, {}, proxy-protocol, accept-proxy",
+        routes.join(", ")
+    )
 }
 
 fn short(text: &str) -> Result<PortSpec, String> {
@@ -115,7 +142,8 @@ fn long(text: &str) -> Result<PortSpec, String> {
             _ => {
                 return Err(format!(
                     "invalid field key: {key}: expected target, published, protocol, mode, \
-                     host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol, accept-proxy or forward"
+                     host_ip, {} or forward",
+                    option_keys()
                 ));
             }
         }
@@ -126,14 +154,20 @@ fn long(text: &str) -> Result<PortSpec, String> {
     Ok(port)
 }
 
-/// Splits options into keys and values. After `tls=NAME` or `host=NAME`, a field without a key is another name.
+/// Splits options into keys and values. After a name or a route's network, a field without a key is another one.
 fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
     let mut fields: Vec<(String, &str)> = Vec::new();
     for field in text.split(',') {
+        let row = RouteOption::named(field);
+        let last = fields.last().and_then(|(key, _)| RouteOption::named(key));
         let (key, value) = match field.split_once('=') {
             Some(pair) => pair,
             None if field == "raw" => ("raw", "true"),
-            None if field == "strip-path" => ("strip-path", "true"),
+            None if row.is_some_and(|row| row.kind == OptionKind::Switch) => (field, "true"),
+            None if row.is_some() => return Err(format!("{field} needs a value: write {field}=…")),
+            None if last.is_some_and(|row| row.kind == OptionKind::Networks) => {
+                (last.map_or("", |row| row.key), field)
+            }
             None if fields.last().is_some_and(|(key, _)| key == "tls") => ("tls", field),
             None if fields.last().is_some_and(|(key, _)| key == "host") => {
                 // Otherwise a mistyped option would become a name.
@@ -202,20 +236,10 @@ fn route_option(route: &mut Option<PortRoute>, key: &str, value: &str) -> Result
             }
             value.clone_into(path);
         }
-        ("strip-path", "true") => route.get_or_insert_default().strip_path = true,
-        ("strip-path", "false") => {}
-        ("strip-path", _) => {
-            return Err(format!(
-                "invalid strip-path value ({value}): must be either 'true' or 'false'"
-            ));
-        }
-        ("trust-proxy", _) => {
-            let network = value
-                .parse()
-                .map_err(|error| format!("invalid trust-proxy value: {error}"))?;
-            route.get_or_insert_default().trust_proxy.push(network);
-        }
-        _ => return Ok(false),
+        _ => match RouteOption::named(key) {
+            Some(row) => swarmlet_compose::route_option(row, route, value)?,
+            None => return Ok(false),
+        },
     }
     Ok(true)
 }
@@ -270,6 +294,30 @@ mod tests {
             address: None,
         };
         assert_eq!(port(text), Ok(expected), "{text}");
+    }
+
+    #[test]
+    fn options_of_routes_have_one_normal_form() {
+        let texts = |options| {
+            port(&format!("80:80,host=a.test,{options}"))
+                .map(|it| it.options.route.unwrap().option_texts().join(" "))
+        };
+        assert_eq!(
+            texts("response-timeout=1m30s,allow=::1,10.0.0.0/8,allow=::1,redirect-to=A.test.")
+                .unwrap(),
+            "redirect-to=a.test allow=10.0.0.0/8 allow=::1/128 response-timeout=90s"
+        );
+        for (options, expected) in [
+            ("allow=", "invalid network"),
+            ("basic-auth", "needs a value"),
+            ("basic-auth=ann:hidden", "name of a secret"),
+            ("basic-auth=a,basic-auth=b", "two values"),
+            ("redirect-to=https://a.test", "one host name"),
+            ("response-timeout=0", "1ms to 24h"),
+            ("response-timeout=30", "missing unit"),
+        ] {
+            assert!(texts(options).unwrap_err().contains(expected), "{options}");
+        }
     }
 
     #[test]
@@ -418,7 +466,8 @@ mod tests {
             ),
             (
                 "80:80,mode=host",
-                "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
+                "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
+                 response-timeout, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
             ),
             (
                 "80:80,path=/a,path=/b",
@@ -437,7 +486,8 @@ mod tests {
             (
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
-                 host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, proxy-protocol, accept-proxy or forward",
+                 host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
+                 response-timeout, proxy-protocol, accept-proxy or forward",
             ),
             ("target=80,foo", "invalid field: foo: expected KEY=VALUE"),
         ] {

@@ -80,5 +80,7 @@ pub use paths::{Access, Found};
 pub use project::{Service, Stack, check, name, profile_of, service_name, stack, stack_in};
 pub use sources::{ReadFile, Source};
 pub use swarmlet_core::model::{NAMESPACE_LABEL, is_of};
-pub use values::{duration, nano_cpus, permissions, proxy_protocol, setting, size, words};
+pub use values::{
+    duration, nano_cpus, permissions, proxy_protocol, route_option, setting, size, words,
+};
 pub use volume_names::Deployed;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use swarmlet_core::guards;
 use swarmlet_core::model::{
-    Cidr, EngineNetwork, PortMode, PortRoute, PortSpec, PortTls, Protocol, ServiceSpec,
+    EngineNetwork, OptionKind, PortMode, PortRoute, PortSpec, PortTls, Protocol, RouteOption,
+    ServiceSpec,
 };
 
 use crate::definitions::Kind;
@@ -12,12 +14,12 @@ use crate::item::Item;
 use crate::limits::MAX_ENTRIES;
 use crate::project::{Project, Service};
 use crate::service::Draft;
-use crate::values::proxy_protocol;
+use crate::values::{proxy_protocol, route_option};
 
 /// The maximum number of ports in a range: each one is an entry of the specification.
 const MAX_RANGE: u16 = 1000;
 
-pub(crate) const KEYS: [&str; 15] = [
+const KEYS: [&str; 13] = [
     "target",
     "published",
     "protocol",
@@ -28,12 +30,16 @@ pub(crate) const KEYS: [&str; 15] = [
     "x-tls",
     "x-host",
     "x-path",
-    "x-strip-path",
-    "x-trust-proxy",
     "x-proxy-protocol",
     "x-accept-proxy",
     "x-forward",
 ];
+
+/// The keys of the long form.
+pub(crate) fn keys() -> Vec<&'static str> {
+    let options = RouteOption::ALL.iter().map(|row| row.compose_key);
+    KEYS.into_iter().chain(options).collect()
+}
 
 pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
     let mut ports: Vec<PortSpec> = Vec::new();
@@ -57,6 +63,13 @@ pub(crate) fn read(field: &Item<'_>, draft: &mut Draft<'_>) {
                 .copied()
                 .find(|index| replaces(&port, &ports[*index]));
             if let Some(index) = known {
+                let is_lost =
+                    |row: &RouteOption| ports[index].options.has(*row) && !port.options.has(*row);
+                if let Some(RouteOption { compose_key, .. }) =
+                    RouteOption::GUARDS.into_iter().find(is_lost)
+                {
+                    item.error(format!("this entry replaces one with {compose_key}: repeat that key, or remove the guard with ports: !override"));
+                }
                 ports[index] = port;
             } else {
                 alike.push(ports.len());
@@ -106,13 +119,18 @@ fn clash(port: &PortSpec, theirs: &PortSpec, other: &str) -> String {
     )
 }
 
-/// Reports a port that two services publish. `items` are the services in the file, in the same order.
+/// Reports a port that two services publish, and a guard for a part of a name.
+/// `items` are the services in the file, in the same order.
 pub(crate) fn check_shared(items: &[Item<'_>], services: &[Service]) {
     let mut published: BTreeMap<u16, Vec<(&str, &PortSpec)>> = BTreeMap::new();
+    let specs: Vec<&ServiceSpec> = services.iter().map(|it| &it.spec).collect();
     for (item, service) in items.iter().zip(services) {
         // A port with a mistake may lack the names that set it apart.
         if item.log.has_error_in(&format!("{}.ports", item.path)) {
             continue;
+        }
+        if let Err(error) = guards::check_paths(&service.spec, &specs) {
+            item.entry("ports").as_ref().unwrap_or(item).error(error);
         }
         for port in service.spec.ports.iter().filter(|port| port.published != 0) {
             let others = published.entry(port.published).or_default();
@@ -175,7 +193,8 @@ fn short(text: &str) -> Result<Vec<PortSpec>, String> {
 /// The key of the long form for the first option in a text such as `80:8080,forward=kernel`.
 fn key_of_option(text: &str) -> Option<&'static str> {
     let option = text.split(',').nth(1)?.split('=').next()?.trim();
-    KEYS.into_iter()
+    keys()
+        .into_iter()
         .find(|key| key.strip_prefix("x-") == Some(option))
 }
 
@@ -190,9 +209,7 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             "mode" => template.mode = field.parsed(mode)?,
             "host_ip" => template.address = field.parsed(address)?,
             "x-tls" => template.options.tls = Some(tls(&field, project)?),
-            "x-host" | "x-path" | "x-strip-path" | "x-trust-proxy" => {
-                route(&field, &mut template.options.route);
-            }
+            "x-host" | "x-path" => route(&field, &mut template.options.route),
             "x-proxy-protocol" => template.proxy_protocol = field.parsed(proxy_protocol),
             "x-accept-proxy" => {
                 let networks = field.one_or_more().into_iter();
@@ -201,7 +218,13 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             }
             "x-forward" => template.options.forward = field.parsed(str::parse)?,
             "name" | "app_protocol" => {}
-            _ => field.unknown(&KEYS),
+            key => match key.strip_prefix("x-").and_then(RouteOption::named) {
+                Some(row) => option(row, &field, project, &mut template.options.route)?,
+                None if looks_like_guard(key) => field.warn(
+                    "the key has no effect: the guards of a port are x-basic-auth and x-allow",
+                ),
+                None => field.unknown(&keys()),
+            },
         }
     }
     if target.is_empty() {
@@ -216,7 +239,12 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
     ports.map_err(|error| item.error(error)).ok()
 }
 
-/// Reads one key of a route. Keys without an effect do not make a port read HTTP.
+fn looks_like_guard(key: &str) -> bool {
+    let words = ["auth", "passw", "allow", "whitelist", "deny", "guard"];
+    key.starts_with("x-") && words.iter().any(|word| key.contains(word))
+}
+
+/// Reads `x-host` or `x-path`.
 fn route(field: &Item<'_>, route: &mut Option<PortRoute>) {
     match field.name {
         "x-host" => {
@@ -228,20 +256,47 @@ fn route(field: &Item<'_>, route: &mut Option<PortRoute>) {
             let names = hosts.iter().map(|host| host.text().unwrap_or_default());
             route.get_or_insert_default().hosts = names.map(str::to_owned).collect();
         }
-        "x-path" => match field.text().unwrap_or_default() {
+        _ => match field.text().unwrap_or_default() {
             "" => field.error("expected a path such as /api, or / for all paths"),
             path => path.clone_into(&mut route.get_or_insert_default().path),
         },
-        "x-strip-path" => {
-            if field.flag() == Some(true) {
-                route.get_or_insert_default().strip_path = true;
+    }
+}
+
+fn option(
+    row: RouteOption,
+    field: &Item<'_>,
+    project: &Project<'_>,
+    route: &mut Option<PortRoute>,
+) -> Option<()> {
+    let mut set = |item: &Item<'_>, text: &str| {
+        route_option(row, route, text)
+            .map_err(|error| item.error(error))
+            .ok()
+    };
+    match row.kind {
+        OptionKind::Switch => set(field, &field.flag().unwrap_or(false).to_string()),
+        OptionKind::Networks => {
+            let mut networks = field.one_or_more();
+            networks.retain(|one| !one.is_null());
+            // An empty list must not open a site.
+            if networks.is_empty() && RouteOption::GUARDS.contains(&row) {
+                field.error("expected a network such as 10.0.0.0/8, or a list of them");
             }
+            networks
+                .iter()
+                .try_for_each(|one| set(one, one.text().unwrap_or_default()))
         }
-        _ => {
-            let networks = field.one_or_more().into_iter();
-            for network in networks.filter_map(|one| one.parsed(str::parse::<Cidr>)) {
-                route.get_or_insert_default().trust_proxy.push(network);
-            }
+        OptionKind::Name | OptionKind::Duration => set(field, field.text().unwrap_or_default()),
+        OptionKind::Secret => {
+            let name = field.text().unwrap_or_default();
+            row.set(&mut None, name)
+                .map_err(|error| field.error(error))
+                .ok()?;
+            set(
+                field,
+                &project.definitions.find(Kind::Secret, name, field)?.name,
+            )
         }
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn other_key(field: &Item<'_>, prefix: &str, known: &[&str]) {
     if field.name.starts_with("x-") && all.contains(&field.name) {
         return field.warn("the key has no effect here: move it directly under the service");
     }
-    if field.name.starts_with("x-") && ports::KEYS.contains(&field.name) {
+    if field.name.starts_with("x-") && ports::keys().contains(&field.name) {
         return field.warn("the key has no effect here: move it into the long form of a port");
     }
     if field.name.starts_with("x-")

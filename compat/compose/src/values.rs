@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use swarmlet_core::model::settings::{Kind, Row, Value};
-use swarmlet_core::model::{InvalidRatio, ProxyProtocol};
+use swarmlet_core::model::{InvalidRatio, OptionKind, PortRoute, ProxyProtocol, RouteOption};
 
 /// Parses the value of a plain setting.
 ///
@@ -26,6 +26,21 @@ pub fn setting(row: &Row, text: &str) -> Result<Value, String> {
     };
     row.check(&value)?;
     Ok(value)
+}
+
+/// Sets an option of a route.
+///
+/// # Errors
+/// As [`RouteOption::set`].
+pub fn route_option(
+    row: RouteOption,
+    route: &mut Option<PortRoute>,
+    text: &str,
+) -> Result<(), String> {
+    match row.kind {
+        OptionKind::Duration => row.set(route, &format!("{}ms", duration(text)?.as_millis())),
+        _ => row.set(route, text),
+    }
 }
 
 pub(crate) fn switch(text: &str) -> Result<bool, String> {

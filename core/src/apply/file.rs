@@ -97,6 +97,13 @@ pub(super) fn remove(state: &mut State, id: &FileId) -> Outcome {
                 service: service.to_owned(),
             });
         }
+        let mut guards = found.iter().flat_map(|found| found.spec.password_secrets());
+        if guards.any(|(_, own)| own == Some(id)) {
+            return Err(Rejection::PasswordsInUse(
+                file.spec.name.clone(),
+                service.to_owned(),
+            ));
+        }
         return Err(Rejection::FileInUse {
             kind: file.kind,
             name: file.spec.name.clone(),
@@ -153,14 +160,8 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Rejec
             }
         }
     }
-    for tls in spec
-        .ports
-        .iter_mut()
-        .filter_map(|port| port.options.tls.as_mut())
-    {
-        if let (Some(name), None) = (&tls.secret, &tls.secret_id) {
-            tls.secret_id = Some(current(state, FileKind::Secret, name)?);
-        }
+    for (name, id) in spec.port_secrets_mut().filter(|(_, id)| id.is_none()) {
+        *id = Some(current(state, FileKind::Secret, name)?);
     }
     check(state, spec)
 }

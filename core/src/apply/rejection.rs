@@ -259,6 +259,12 @@ pub enum Rejection {
         /// The service's name.
         service: String,
     },
+    /// A guard uses the secret. The fields are the names of the secret and of the service.
+    #[error(
+        "secret {0} has the passwords of a port of service {1}: remove the service, or publish the port with another \
+         secret in basic-auth"
+    )]
+    PasswordsInUse(String, String),
     /// All ports for automatic assignment are in use.
     #[error("no free port in 30000-32767: specify a published port")]
     NoFreePort,
@@ -458,6 +464,7 @@ impl Rejection {
             | Self::RouteInUse { .. }
             | Self::OtherCertificate { .. }
             | Self::CertificateInUse { .. }
+            | Self::PasswordsInUse(..)
             | Self::NoFreePort
             | Self::NetworkInUse { .. }
             | Self::NetworkNotLeft { .. }

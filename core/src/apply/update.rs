@@ -339,10 +339,12 @@ pub(super) fn roll_back(
     }
     spec.autoscale = service.spec.autoscale;
     spec.task.renew_credentials(&service.spec.task);
-    spec.renew_certificates(&service.spec);
+    spec.renew_port_secrets(&service.spec);
     if rules::is_in_force(state, rules::RECOVERY) {
         spec.keep_marks(&service.spec);
     }
+    let lost = rules::guards::lost(&service.spec, &spec);
+    let message = &rules::guards::with_warning(message, lost);
     // A version that failed is not kept for a later rollback.
     let previous = is_deployed(state, service).then(|| Box::new(service.spec.clone()));
     let remade = remakes(state, &service.spec, &spec);

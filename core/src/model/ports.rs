@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::cidr::Cidr;
 use super::forward::Forward;
 use super::route::PortRoute;
+use super::route_option::RouteOption;
 use super::tls::PortTls;
 
 /// Transport protocol of a port.
@@ -121,6 +122,38 @@ impl PortOptions {
         self.tls.is_some() || self.route.is_some()
     }
 
+    /// Whether the balancer reads the requests.
+    #[must_use]
+    pub fn reads_http(&self) -> bool {
+        self.tls
+            .as_ref()
+            .map_or(self.route.is_some(), |tls| !tls.raw)
+    }
+
+    /// Whether its route has this option.
+    #[must_use]
+    pub fn has(&self, row: RouteOption) -> bool {
+        self.route
+            .as_ref()
+            .is_some_and(|route| !row.values(route).is_empty())
+    }
+
+    /// Whether it has a [guard](crate::guards).
+    #[must_use]
+    pub fn is_guarded(&self) -> bool {
+        self.route.as_ref().is_some_and(|route| {
+            RouteOption::GUARDS
+                .into_iter()
+                .any(|row| route.option(row).is_some())
+        })
+    }
+
+    /// Whether both have a common name, or both have none.
+    pub(crate) fn shares_name(&self, other: &Self) -> bool {
+        let (own, theirs) = (self.normal_names(), other.normal_names());
+        own == theirs || own.iter().any(|name| theirs.contains(name))
+    }
+
     /// The server names, or the host names of a route without TLS.
     #[must_use]
     pub fn names(&self) -> &[String] {
@@ -158,9 +191,7 @@ impl PortOptions {
         if !self.can_share() || !other.can_share() || self.tls.is_some() != other.tls.is_some() {
             return false;
         }
-        let (own, theirs) = (self.normal_names(), other.normal_names());
-        let shares_name = own == theirs || own.iter().any(|name| theirs.contains(name));
-        !shares_name || self.prefix() != other.prefix()
+        !self.shares_name(other) || self.prefix() != other.prefix()
     }
 
     pub(crate) fn normal_names(&self) -> Vec<String> {
@@ -201,13 +232,13 @@ impl PortSpec {
         (self.protocol, self.mode) == (Protocol::Udp, PortMode::Ingress)
     }
 
-    /// The ingress ports on a loopback address whose target no other ingress port publishes for all clients.
+    /// The ingress ports on a loopback address or with a guard, whose target no other ingress port publishes for all clients.
     pub fn private(ports: &[Self]) -> impl Iterator<Item = &Self> {
         let ingress = move || ports.iter().filter(|port| port.mode == PortMode::Ingress);
         ingress().filter(move |port| {
             ingress()
                 .filter(|other| (other.protocol, other.target) == (port.protocol, port.target))
-                .all(|other| other.address.is_some())
+                .all(|other| other.address.is_some() || other.options.is_guarded())
         })
     }
 
@@ -215,6 +246,18 @@ impl PortSpec {
     #[must_use]
     pub fn excludes(&self, other: &Self) -> bool {
         [self.mode, other.mode].contains(&PortMode::Ingress) && self.conflict(other).is_some()
+    }
+
+    /// The port in a message: `443 (shop.example.com/api)`.
+    pub(crate) fn describe(&self) -> String {
+        let number = match self.published {
+            0 => self.target,
+            published => published,
+        };
+        match (self.options.names().join(","), self.options.prefix()) {
+            (names, "") if names.is_empty() => number.to_string(),
+            (names, path) => format!("{number} ({names}{path})"),
+        }
     }
 
     /// Whether this port keeps port 80 from redirecting to a port with TLS at this address.

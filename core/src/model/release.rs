@@ -167,14 +167,21 @@ impl Served {
         self.answers.unwrap_or_default()
     }
 
-    fn add(&mut self, other: &Self) {
+    /// These counts without a part of them.
+    pub(crate) fn without(&self, part: &Self) -> Self {
+        let mut rest = self.clone();
+        rest.combine(part, u64::saturating_sub);
+        rest
+    }
+
+    fn combine(&mut self, other: &Self, by: fn(u64, u64) -> u64) {
         if let Some(answers) = other.answers {
-            self.answers.get_or_insert_default().add(answers);
+            self.answers.get_or_insert_default().combine(answers, by);
         }
-        self.requests = self.requests.saturating_add(other.requests);
-        self.errors = self.errors.saturating_add(other.errors);
-        self.timed = self.timed.saturating_add(other.timed);
-        let sum = |at| self.slower_than(at).saturating_add(other.slower_than(at));
+        self.requests = by(self.requests, other.requests);
+        self.errors = by(self.errors, other.errors);
+        self.timed = by(self.timed, other.timed);
+        let sum = |at| by(self.slower_than(at), other.slower_than(at));
         let sums = (0..Self::BOUNDS).map(sum);
         self.slower = sums.take_while(|&count| count > 0).collect();
     }
@@ -194,21 +201,21 @@ impl Answers {
         self.answered().saturating_add(self.unanswered())
     }
 
-    fn add(&mut self, other: Self) {
-        self.good = self.good.saturating_add(other.good);
-        self.rejected = self.rejected.saturating_add(other.rejected);
-        self.abandoned = self.abandoned.saturating_add(other.abandoned);
-        self.waiting = self.waiting.saturating_add(other.waiting);
-        self.pending = self.pending.saturating_add(other.pending);
-        self.held = self.held.saturating_add(other.held);
+    fn combine(&mut self, other: Self, by: fn(u64, u64) -> u64) {
+        self.good = by(self.good, other.good);
+        self.rejected = by(self.rejected, other.rejected);
+        self.abandoned = by(self.abandoned, other.abandoned);
+        self.waiting = by(self.waiting, other.waiting);
+        self.pending = by(self.pending, other.pending);
+        self.held = by(self.held, other.held);
     }
 }
 
 impl ReleaseCounts {
     /// Adds the counts of another balancer.
     pub fn add(&mut self, other: &Self) {
-        self.new.add(&other.new);
-        self.old.add(&other.old);
+        self.new.combine(&other.new, u64::saturating_add);
+        self.old.combine(&other.old, u64::saturating_add);
     }
 }
 

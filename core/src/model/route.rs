@@ -3,12 +3,15 @@
 //! A port with TLS has the names of its [`PortTls`], and needs a [`PortRoute`] only for further options. On a port
 //! without TLS, the presence of a route makes the balancer read HTTP. `lb/src/route.rs` has the rules for matching.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::Serialize;
 
 use super::cidr::Cidr;
+use super::id::FileId;
 use super::invalid::{InvalidSpec, invalid};
+use super::route_option::RouteOption;
 use super::tls::{MAX_NAMES, PortTls, is_name};
 
 /// Limits the work of a balancer for each request.
@@ -30,6 +33,12 @@ pub struct PortRoute {
     /// Clients from these networks may set `X-Forwarded-For` and `X-Forwarded-Proto`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trust_proxy: Vec<Cidr>,
+    /// All other options by their [keys](RouteOption::key). Commas separate the values of one option.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    /// The version of the secret of `basic-auth`. `None` means the current one, which [`apply`](crate::apply) fills in.
+    #[serde(rename = "BasicAuthID", skip_serializing_if = "Option::is_none")]
+    pub basic_auth_id: Option<FileId>,
 }
 
 impl PortRoute {
@@ -48,13 +57,16 @@ impl PortRoute {
         self.path = self.prefix().to_owned();
         self.trust_proxy.sort_by_cached_key(ToString::to_string);
         self.trust_proxy.dedup();
+        if self.option(RouteOption::BASIC_AUTH).is_none() {
+            self.basic_auth_id = None;
+        }
     }
 
     /// `tls` is that of the same port.
     pub(super) fn validate(&self, tls: Option<&PortTls>) -> Result<(), InvalidSpec> {
         if tls.is_some_and(|tls| tls.raw) {
             return invalid(
-                "a port with raw reads no HTTP, so it cannot have host, path, strip-path or trust-proxy: remove raw, \
+                "a port with raw reads no HTTP, so it cannot have host, path or another option of a route: remove raw, \
                  which gRPC does not need"
                     .to_owned(),
             );
@@ -84,6 +96,31 @@ impl PortRoute {
             return invalid(
                 "strip-path has no prefix to remove: add a path such as /api".to_owned(),
             );
+        }
+        let names = tls.map_or(&self.hosts, |tls| &tls.names);
+        self.validate_options(names).map_err(InvalidSpec)
+    }
+
+    fn validate_options(&self, names: &[String]) -> Result<(), String> {
+        for key in self.options.keys() {
+            let row = RouteOption::named(key);
+            row.ok_or_else(|| format!("unknown option {key:?} of a port: remove it"))?
+                .validate(self)?;
+        }
+        let Some(to) = self.option(RouteOption::REDIRECT_TO) else {
+            return Ok(());
+        };
+        if !self.prefix().is_empty() {
+            return Err(format!(
+                "redirect-to applies to whole names, not to the path {}: move it to the port for /",
+                self.path
+            ));
+        }
+        // Browsers remember a permanent redirect, so a typing error would last.
+        if !names.iter().any(|name| PortTls::normal_name(name) == to) {
+            return Err(format!(
+                "redirect-to={to} is not a name of this port: list all names in host= or tls=, including {to}"
+            ));
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use super::network::ServiceAddress;
 use super::one_off::{OneOff, OneOffCommand};
 use super::origins::Origins;
 use super::ports::PortSpec;
+use super::route_option::RouteOption;
 use super::settings::{LbConfig, ReleaseConfig, Triggers, UpdateConfig};
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
@@ -195,16 +196,43 @@ impl ServiceSpec {
     /// The secrets and configs of containers and ports, each with its name and its version.
     pub fn files(&self) -> impl Iterator<Item = (FileKind, &str, Option<&FileId>)> {
         let mounted = self.task.containers.iter().flat_map(ContainerSpec::files);
-        let certificates = self.tls().filter_map(|tls| {
-            Some((
-                FileKind::Secret,
-                tls.secret.as_deref()?,
-                tls.secret_id.as_ref(),
-            ))
-        });
+        let of_ports = self
+            .port_secrets()
+            .map(|(name, id)| (FileKind::Secret, name, id));
         mounted
             .map(|(kind, file)| (kind, file.name.as_str(), file.id.as_ref()))
-            .chain(certificates)
+            .chain(of_ports)
+    }
+
+    /// The name and the version of each secret of `basic-auth`.
+    pub fn password_secrets(&self) -> impl Iterator<Item = (&str, Option<&FileId>)> {
+        let routes = self.ports.iter().flat_map(|port| &port.options.route);
+        routes.filter_map(|it| {
+            Some((
+                it.option(RouteOption::BASIC_AUTH)?,
+                it.basic_auth_id.as_ref(),
+            ))
+        })
+    }
+
+    /// The same for all secrets that balancers need.
+    pub(crate) fn port_secrets(&self) -> impl Iterator<Item = (&str, Option<&FileId>)> {
+        let certificates = self
+            .tls()
+            .filter_map(|tls| Some((tls.secret.as_deref()?, tls.secret_id.as_ref())));
+        certificates.chain(self.password_secrets())
+    }
+
+    pub(crate) fn port_secrets_mut(&mut self) -> impl Iterator<Item = (&str, &mut Option<FileId>)> {
+        self.ports.iter_mut().flat_map(|port| {
+            let (tls, route) = (port.options.tls.as_mut(), port.options.route.as_mut());
+            let certificate = tls.and_then(|it| Some((it.secret.as_deref()?, &mut it.secret_id)));
+            let passwords = route.and_then(|it| {
+                let name = it.options.get(RouteOption::BASIC_AUTH.key)?;
+                Some((name.as_str(), &mut it.basic_auth_id))
+            });
+            certificate.into_iter().chain(passwords)
+        })
     }
 
     /// The same specification with all defaults filled in. Specifications that are equal in this form ask for the

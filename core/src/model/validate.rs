@@ -17,7 +17,7 @@ use super::placement::Placement;
 use super::ports::{Conflict, PortMode, PortSpec, Protocol};
 use super::service::ServiceSpec;
 use super::setting_places::Setting;
-use super::settings::{FailureAction, LbPolicy, RestartCondition, UpdateConfig, Value};
+use super::settings::{FailureAction, RestartCondition, UpdateConfig, Value};
 
 /// The maximum size of an encoded service specification in bytes: it must fit in a log entry.
 pub const MAX_SPEC_BYTES: usize = 1 << 20;
@@ -109,13 +109,7 @@ impl ServiceSpec {
                 check_port(&check.probe, &self.ports)?;
             }
         }
-        if self.lb.prefer_local() && self.lb.policy() == LbPolicy::SourceHash {
-            return invalid(
-                "the policy source-hash cannot prefer local tasks, because every node sends a \
-                 client to the same task: choose round-robin or least-conn"
-                    .to_owned(),
-            );
-        }
+        self.validate_policy()?;
         update("update", &self.update, self.mode)?;
         if self.rollback.failure_action() == FailureAction::Rollback {
             return invalid(

@@ -53,6 +53,7 @@ pub fn service(
     if before.map(limit) != Some(limit(spec)) {
         cpu_limit(state, limit(spec))?;
     }
+    crate::guards::admit(state, before, spec)?;
     crate::volumes::check_drivers(state, before, spec)
 }
 

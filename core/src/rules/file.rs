@@ -23,7 +23,7 @@ pub(crate) fn user<'a>(state: &'a State, id: &FileId) -> Option<&'a str> {
 
 /// Whether the containers or the ports of a service use a version.
 pub(crate) fn needs(spec: &ServiceSpec, id: &FileId) -> bool {
-    refers(&spec.task, id) || is_certificate(spec, id)
+    refers(&spec.task, id) || spec.port_secrets().any(|(_, own)| own == Some(id))
 }
 
 /// Whether a version is the certificate of a port.

@@ -18,6 +18,7 @@ pub(crate) mod defaults;
 mod docker_socket;
 pub(crate) mod file;
 pub(crate) mod format_1;
+pub(crate) mod guards;
 pub(crate) mod handover;
 mod marks;
 pub(crate) mod network;

@@ -56,8 +56,14 @@ impl ServiceSpec {
             && pairs.all(|(one, other)| one.is_same_to_tasks(other))
     }
 
-    /// Takes the versions of certificates from a later specification: the earlier ones may have expired.
-    pub(crate) fn renew_certificates(&mut self, later: &Self) {
+    /// Takes the versions of certificates and passwords from a later specification: the earlier ones may have expired
+    /// or leaked.
+    pub(crate) fn renew_port_secrets(&mut self, later: &Self) {
+        for (name, id) in self.port_secrets_mut() {
+            if let Some((_, newer)) = later.password_secrets().find(|(other, _)| *other == name) {
+                *id = newer.cloned();
+            }
+        }
         for tls in self.ports.iter_mut().flat_map(|port| &mut port.options.tls) {
             let mut all = later.tls();
             if let Some(later) =

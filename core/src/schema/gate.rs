@@ -1,7 +1,7 @@
-//! What waits for an upgrade: the listed features, and the rows of the table of settings that name a schema.
+//! What waits for an upgrade: the listed features, and the rows of settings and route options that name a schema.
 
 use super::{Asked, Feature};
-use crate::model::Setting;
+use crate::model::{RouteOption, Setting};
 use crate::state::State;
 
 /// Something that nodes of an older schema do not understand.
@@ -9,6 +9,7 @@ use crate::state::State;
 pub(crate) enum Gate {
     Feature(Feature),
     Setting(Setting),
+    Route(RouteOption),
 }
 
 impl Gate {
@@ -16,13 +17,15 @@ impl Gate {
     pub(super) fn all(features: &[Feature]) -> impl Iterator<Item = Self> {
         let settings = Setting::all().filter(|setting| setting.row.schema > 1);
         let features = features.iter().copied().map(Self::Feature);
-        settings.map(Self::Setting).chain(features)
+        let routes = RouteOption::ALL.iter().copied().map(Self::Route);
+        settings.map(Self::Setting).chain(features).chain(routes)
     }
 
     pub(super) fn name(self) -> String {
         match self {
             Self::Feature(feature) => feature.name.to_owned(),
             Self::Setting(setting) => format!("the setting `--{}`", setting.flag()),
+            Self::Route(row) => format!("the option `{}` of a port", row.key),
         }
     }
 
@@ -30,6 +33,7 @@ impl Gate {
         match self {
             Self::Feature(feature) => feature.schema,
             Self::Setting(setting) => setting.row.schema,
+            Self::Route(row) => row.schema,
         }
     }
 
@@ -37,7 +41,10 @@ impl Gate {
         match (self, asked) {
             (Self::Feature(feature), _) => (feature.is_used)(asked),
             (Self::Setting(setting), Asked::Service(spec)) => setting.is_given(spec),
-            (Self::Setting(_), _) => false,
+            (Self::Route(row), Asked::Service(spec)) => {
+                spec.ports.iter().any(|port| port.options.has(row))
+            }
+            (Self::Setting(_) | Self::Route(_), _) => false,
         }
     }
 

@@ -18,7 +18,7 @@ use std::fmt;
 
 use crate::command::Command;
 use crate::model::{
-    Cluster, DiskUser, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins,
+    Cluster, DiskUser, LbPolicy, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins,
     ProblemKind, ServiceSpec, TaskStatus,
 };
 use crate::state::State;
@@ -215,6 +215,11 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     DEPLOYMENTS,
+    Feature {
+        name: "`--lb-policy cookie`",
+        schema: 3,
+        is_used: |asked| matches!(asked, Asked::Service(spec) if spec.lb.policy() == LbPolicy::Cookie),
+    },
     Feature {
         name: "`x-backup` with `load`, `postgres` or `mariadb`",
         schema: crate::rules::RECOVERY,

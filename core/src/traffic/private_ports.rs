@@ -1,4 +1,5 @@
-//! Private ports: ingress ports that are published only on a loopback address, such as `127.0.0.1:5432:5432`.
+//! Private ports: ingress ports that are published only on a loopback address, such as `127.0.0.1:5432:5432`, or
+//! only with a [guard](crate::guards).
 //!
 //! A task port answers everyone who reaches its host, and a firewall cannot tell another node's balancer from that
 //! node's containers, because both have the node's address. A private port therefore has no task port:
@@ -34,16 +35,20 @@ pub use crate::rules::private_ports::SCHEMA;
 /// ingress port concerns only the balancers, but a container keeps its task ports for life.
 pub fn replace_tasks(state: &State, service: &Service, spec: &mut ServiceSpec) {
     let wanted = targets(&spec.ports);
-    if wanted == targets(&service.spec.ports) || !service.spec.makes(&spec.task, &spec.ports) {
+    if wanted == targets(&service.spec.ports) && service.spec.makes(&spec.task, &spec.ports) {
         return;
     }
-    let would_change = |task: &Task| {
+    // After a failed update, a change may return to tasks of any earlier version.
+    let stays_wrong = |spec: &ServiceSpec, task: &Task| {
         let node = task.node.as_ref().and_then(|id| state.node(id));
-        // A task without a node has the earlier ports as well.
-        node.is_none_or(|node| task.private_ports || are_closed(state, node, &spec.ports))
+        task.is_live() && spec.makes(&task.spec.with_sources_of(&spec.task), &task.ports) && targets(&task.ports) != wanted
+// A task without a node has the earlier ports as well.
+&& node.is_none_or(|node| task.private_ports || are_closed(state, node, &spec.ports))
     };
-    let mut tasks = state.tasks_of(&service.id);
-    if tasks.any(|task| task.is_live() && would_change(task)) {
+    while state
+        .tasks_of(&service.id)
+        .any(|task| stays_wrong(spec, task))
+    {
         spec.task.force_update = spec.task.force_update.wrapping_add(1);
     }
 }

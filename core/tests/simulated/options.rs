@@ -23,8 +23,8 @@ use std::time::Duration;
 use swarmlet_core::model::{
     Autoscale, BACKUP_LABEL, Concurrency, Condition, ContainerSpec, Dependency, FailureAction,
     MissedFires, ModeKind, Node, OneOffCommand, Platform, PortMode, PortSpec, Preference,
-    Promotion, Protocol, RestartCondition, ServiceMode, ServiceSpec, Sidecar, Strategy,
-    UpdateConfig, UpdateOrder, UpdateStrategy,
+    Promotion, Protocol, RestartCondition, RouteOption, ServiceMode, ServiceSpec, Sidecar,
+    Strategy, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 
 use crate::agent::Behaviour;
@@ -146,6 +146,13 @@ fn set_feature(spec: &mut ServiceSpec, key: &str, value: &str) {
             let mut port = port("80:80", PortMode::Ingress);
             value.clone_into(&mut port.options.route.get_or_insert_default().path);
             spec.ports = vec![port];
+        }
+        "allow" => {
+            for port in &mut spec.ports {
+                RouteOption::ALLOW
+                    .set(&mut port.options.route, value)
+                    .unwrap();
+            }
         }
         "canary" => spec.release.canary = Some(value.parse().unwrap()),
         "blue-green" => spec.release.strategy = Some(UpdateStrategy::BlueGreen),

@@ -2,7 +2,7 @@
 
 use swarmlet_core::endpoints::Split;
 use swarmlet_core::model::{Answers, ReleaseCounts, Served, ServiceId, TaskId, Version};
-use swarmlet_core::release::Counted;
+use swarmlet_core::release::{Cohort, Counted};
 use swarmlet_lb::status::Summary;
 use swarmlet_lb::table::{self, GroupCounts};
 
@@ -32,15 +32,29 @@ pub(super) fn counted(generations: &[Summary]) -> Vec<Counted> {
         };
         let is_same = |known: &Counted| known.service == service && known.round == round;
         match all.iter().position(is_same) {
-            Some(position) => all[position].counts.add(&counts),
+            Some(position) => {
+                all[position].counts.add(&counts);
+                all[position].cohorts.extend(cohorts(one));
+            }
             None => all.push(Counted {
                 service,
                 round,
                 counts,
+                cohorts: cohorts(one).collect(),
             }),
         }
     }
     all
+}
+
+fn cohorts(split: &table::SplitCounts) -> impl Iterator<Item = Cohort> {
+    let cohort = |number: u8, new, old| Cohort {
+        number: number.into(),
+        counts: ReleaseCounts { new, old },
+    };
+    let (new, old) = (split.new.cohorts.iter(), split.old.cohorts.iter());
+    let new = new.map(move |(number, it)| cohort(*number, served(it), Served::default()));
+    new.chain(old.map(move |(number, it)| cohort(*number, Served::default(), served(it))))
 }
 
 fn served(counts: &GroupCounts) -> Served {

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use swarmlet_agent::{RoutedListener, RoutedTable, SinkReport};
-use swarmlet_core::endpoints::{ListenAddress, Redirect, ServerCertificate};
+use swarmlet_core::endpoints::{ListenAddress, Passwords, Redirect, ServerCertificate};
+use swarmlet_core::guards;
 use swarmlet_core::model::{
-    Cidr, Forward, PortOptions, PortProblem, Protocol, ProxyProtocol, TaskId,
+    Cidr, Forward, LbPolicy, PortOptions, PortProblem, PortRoute, Protocol, ProxyProtocol,
+    RouteOption, TaskId,
 };
 use swarmlet_kernel_path::Key;
 use swarmlet_lb::proxy;
 use swarmlet_lb::status::Summary;
-use swarmlet_lb::table::{self, Endpoint, EndpointState, Host, Listener, Table};
+use swarmlet_lb::table::{self, Credential, Endpoint, EndpointState, Host, Listener, Table};
 use swarmlet_network::table::Published;
 
 use super::splits;
@@ -27,7 +29,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
     let mut hosts = BTreeMap::new();
     let listeners = table.listeners.iter();
     let listeners = listeners
-        .map(|one| listener(one, http_port, &mut hosts))
+        .map(|one| listener(one, &table.https.passwords, http_port, &mut hosts))
         .collect();
     let https = &table.https;
     Table {
@@ -48,6 +50,7 @@ pub(super) fn table(table: &RoutedTable, http_port: u16) -> Table {
 /// Adds the nodes of the listener's endpoints to `hosts`, each with the address at which it is probed.
 fn listener(
     listener: &RoutedListener,
+    passwords: &[Passwords],
     http_port: u16,
     hosts: &mut BTreeMap<String, SocketAddr>,
 ) -> Listener {
@@ -58,6 +61,9 @@ fn listener(
         route,
         forward: _,
     } = &listener.options;
+    let cookie = listener.policy == LbPolicy::Cookie && listener.options.reads_http();
+    let route = route.as_ref().map(|it| self::route(it, passwords));
+    let route = route.or_else(|| cookie.then(table::Route::default));
     let endpoints = listener.endpoints.iter().map(|endpoint| Endpoint {
         id: endpoint.task.to_string(),
         address: endpoint.address,
@@ -91,12 +97,35 @@ fn listener(
             names: tls.names.clone(),
             raw: tls.raw,
         }),
-        route: route.as_ref().map(|route| table::Route {
-            hosts: route.hosts.clone(),
-            path: route.prefix().to_owned(),
-            strip_path: route.strip_path,
-            trust_proxy: route.trust_proxy.iter().map(network).collect(),
-        }),
+        route: route.map(|route| table::Route { cookie, ..route }),
+    }
+}
+
+/// A guard whose values are missing or unreadable admits no client.
+fn route(route: &PortRoute, passwords: &[Passwords]) -> table::Route {
+    let credentials = |_| {
+        let secret = passwords
+            .iter()
+            .find(|it| Some(&it.id) == route.basic_auth_id.as_ref());
+        let pairs = secret.and_then(|it| guards::passwords(&it.content).ok());
+        pairs
+            .into_iter()
+            .flatten()
+            .map(|pair| Credential::new(pair.as_bytes()))
+            .collect()
+    };
+    let networks = |list: &str| list.split(',').flat_map(str::parse).collect();
+    let timeout = route.duration(RouteOption::RESPONSE_TIMEOUT);
+    table::Route {
+        hosts: route.hosts.clone(),
+        path: route.prefix().to_owned(),
+        strip_path: route.strip_path,
+        trust_proxy: route.trust_proxy.iter().map(network).collect(),
+        response_timeout_ms: timeout.and_then(|it| it.as_millis().try_into().ok()),
+        redirect_to: route.option(RouteOption::REDIRECT_TO).map(str::to_owned),
+        allow: route.option(RouteOption::ALLOW).map(networks),
+        basic_auth: route.option(RouteOption::BASIC_AUTH).map(credentials),
+        ..table::Route::default()
     }
 }
 
@@ -105,7 +134,7 @@ pub(super) fn kernel_ports(table: &RoutedTable) -> Ports {
     let listeners = table.listeners.iter();
     let chosen = listeners.filter(|one| one.options.forward == Forward::Kernel);
     let port = |one: &RoutedListener| Port {
-        listener: listener(one, 0, &mut BTreeMap::new()),
+        listener: listener(one, &[], 0, &mut BTreeMap::new()),
         task_ports: one.endpoints.iter().map(|it| it.task_port).collect(),
     };
     let splits = table.splits.iter();

@@ -26,7 +26,8 @@ const AWAIT_HEALTH: Duration = Duration::from_secs(30);
 /// Converts a balancing policy.
 pub(crate) fn policy(policy: LbPolicy) -> Policy {
     match policy {
-        LbPolicy::RoundRobin => Policy::RoundRobin,
+        // The cookie is an option of each route.
+        LbPolicy::RoundRobin | LbPolicy::Cookie => Policy::RoundRobin,
         LbPolicy::LeastConn => Policy::LeastConn,
         LbPolicy::SourceHash => Policy::SourceHash,
     }

@@ -41,6 +41,8 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/docker.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md#routes", RunsAfter(NO_SERVICES)),
+    ("docs/applications.md", RunsAfter(NO_SERVICES)),
+    ("docs/guards.md", RunsAfter(NO_SERVICES)),
     ("docs/kernel-path.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),
     // These three use the service `web` of the page before.

@@ -111,6 +111,10 @@ impl Published {
         self.gate.front()
     }
 
+    pub(super) fn gate(&self) -> &Arc<Gate> {
+        &self.gate
+    }
+
     pub(super) fn is_redirect(&self) -> bool {
         self.listeners.is_empty()
     }

@@ -145,7 +145,8 @@ impl Client {
     /// [`ClientError::Refused`] if the table is older than the current one or contradicts
     /// itself; other errors if the connection fails.
     pub async fn set_table(&mut self, table: &Table) -> Result<Ack, ClientError> {
-        match self.call(Request::SetTable(table.clone())).await? {
+        let table = table.clone().with_guarded_endpoints_swapped();
+        match self.call(Request::SetTable(table)).await? {
             Reply::Applied(ack) => Ok(ack),
             other => Err(unexpected(&other)),
         }

@@ -300,10 +300,11 @@ impl Conversation<'_> {
     async fn answer(&mut self, request: Request) -> Result<Answer, ClientFault> {
         let service = self.service;
         let reply = match request {
-            Request::SetTable(table) => match service.balancer.set_table(table).await? {
-                Ok(ack) => Reply::Applied(ack),
-                Err(error) => Reply::Refused(error.into()),
-            },
+            Request::SetTable(table) => {
+                let table = table.with_guarded_endpoints_swapped();
+                let applied = service.balancer.set_table(table).await?;
+                applied.map_or_else(|error| Reply::Refused(error.into()), Reply::Applied)
+            }
             Request::Status => Reply::Status(Box::new(Status {
                 extension: service.extension_status(),
                 ..service.balancer.status().await?

@@ -8,19 +8,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use hyper::{
-    Version,
-    body::{Body, Frame, Incoming, SizeHint},
-};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use super::{client::Client, exchange::Exchange, grpc, pool::Link, session::Turn};
+use super::{backlog::Entry, client::Client, exchange::Exchange, grpc, pool::Link, session::Turn};
 
 type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 
 /// The body of a request.
 pub(super) enum Upload {
     Empty,
-    Streamed(Incoming, Version, Arc<Client>),
+    /// The entry is present in HTTP/2.
+    Streamed(Incoming, Option<Entry>, Arc<Client>),
 }
 
 /// The body of an endpoint's response. It owns the connection to the endpoint, and returns it to
@@ -28,7 +26,9 @@ pub(super) enum Upload {
 pub(super) struct Download {
     body: Incoming,
     is_complete: bool,
-    /// `None` only during the drop.
+    /// A gRPC call whose status is still to come.
+    awaits_status: bool,
+    /// `None` once the endpoint has cut off a gRPC call.
     held: Option<(Link, Turn)>,
     client: Arc<Client>,
     /// The request ends with this body.
@@ -40,16 +40,23 @@ impl Body for Upload {
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let Self::Streamed(body, version, client) = self.get_mut() else {
+        let Self::Streamed(body, entry, client) = self.get_mut() else {
             return Poll::Ready(None);
         };
-        let frame = ready!(poll_held(body, client, cx));
+        let polled = poll_held(body, client, cx);
+        if let Some(entry) = entry {
+            entry.note_taken(match &polled {
+                Poll::Ready(Some(Ok(frame))) => frame.data_ref().map(Bytes::len),
+                _ => None,
+            });
+        }
+        let frame = ready!(polled);
         // A client could forge headers in trailers.
         if matches!(&frame, Some(Ok(frame)) if frame.is_trailers()) {
             return Poll::Ready(None);
         }
         // hyper reports a stream that was reset with the code NO_ERROR as complete.
-        if frame.is_none() && *version == Version::HTTP_2 && !body.is_end_stream() {
+        if frame.is_none() && entry.is_some() && !body.is_end_stream() {
             return Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())));
         }
         Poll::Ready(frame)
@@ -65,6 +72,7 @@ impl Download {
         Self {
             body,
             is_complete: false,
+            awaits_status: false,
             client: Arc::clone(&turn.session.client),
             held: Some((link, turn)),
             exchange: None,
@@ -77,6 +85,11 @@ impl Download {
             exchange.end_wait();
         }
         self.exchange = Some(exchange);
+    }
+
+    /// Makes a gRPC call end with a status even if the endpoint sends none. Clients do not retry after a reset.
+    pub(super) fn await_status(&mut self) {
+        self.awaits_status = true;
     }
 
     /// Ends the response with its head. gRPC clients refuse a status in a head that more frames
@@ -92,7 +105,11 @@ impl Body for Download {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         let this = self.get_mut();
-        let frame = ready!(poll_held(&mut this.body, &this.client, cx));
+        let mut frame = ready!(poll_held(&mut this.body, &this.client, cx));
+        if this.awaits_status && !this.is_complete && !matches!(frame, Some(Ok(_))) {
+            this.held = None;
+            frame = Some(Ok(Frame::trailers(grpc::unavailable())));
+        }
         this.is_complete = frame
             .as_ref()
             .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));

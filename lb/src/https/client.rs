@@ -59,6 +59,12 @@ struct Admitted {
 /// A part of a body, which counts in the memory budget until it is sent.
 struct Held {
     bytes: Bytes,
+    _share: Share,
+}
+
+/// A client's part of the memory budget, released on drop.
+pub(super) struct Share {
+    len: usize,
     client: Arc<Client>,
     _charge: Charge,
 }
@@ -105,17 +111,22 @@ impl Client {
 
     /// Counts these bytes in the memory budget until they are dropped.
     pub(super) fn hold(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+        let _share = self.charge(bytes.len());
+        Bytes::from_owner(Held { bytes, _share })
+    }
+
+    pub(super) fn charge(self: &Arc<Self>, len: usize) -> Share {
         let budget = &self.worker.shared.budget;
-        let charge = budget.charge(bytes.len());
-        self.held.fetch_add(bytes.len(), Ordering::Relaxed);
+        let charge = budget.charge(len);
+        self.held.fetch_add(len, Ordering::Relaxed);
         if budget.is_over() {
             self.worker.over_budget.notify_one();
         }
-        Bytes::from_owner(Held {
-            bytes,
+        Share {
+            len,
             client: Arc::clone(self),
             _charge: charge,
-        })
+        }
     }
 
     pub(super) fn held(&self) -> usize {
@@ -230,11 +241,9 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Share {
     fn drop(&mut self) {
-        self.client
-            .held
-            .fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        self.client.held.fetch_sub(self.len, Ordering::Relaxed);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Chooses endpoints and connects to them, by the same rules as the engines.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use tokio::io::AsyncWriteExt;
 use tokio_util::task::AbortOnDropHandle;
@@ -10,7 +10,7 @@ use crate::{
     connection::MAX_TRIES,
     extension::{Connecting, Failure},
     health::Outcome,
-    port::{Lease, Port, Presence, Wait},
+    port::{Affinity, Lease, Port, Presence, Wait},
     probe::{self, Way},
     proxy::{self, Addresses},
     select::EndpointKey,
@@ -23,6 +23,9 @@ pub(super) struct Dial<'a> {
     shared: &'a Arc<Shared>,
     port: &'a Arc<Port>,
     addresses: Addresses,
+    /// The address for the policy `source_hash`.
+    pub(super) source: IpAddr,
+    pub(super) affinity: Option<Affinity>,
     failed: Vec<EndpointKey>,
     refused: Vec<EndpointKey>,
     error: Option<ConnectError>,
@@ -35,6 +38,8 @@ impl<'a> Dial<'a> {
             shared,
             port,
             addresses,
+            source: addresses.source.ip(),
+            affinity: None,
             failed: Vec::new(),
             refused: Vec::new(),
             error: None,
@@ -46,7 +51,15 @@ impl<'a> Dial<'a> {
     /// or fails. `client` is watched meanwhile.
     pub(super) async fn choose(&mut self, client: Option<&Wire>) -> Result<Lease, Refusal> {
         loop {
-            let source = || Some(self.addresses.source.ip());
+            // One lost SYN must not end a session, so the client's endpoint gets a second attempt unless it is ejected.
+            if let Some(affinity) = self.affinity
+                && self.failed.len() < 2
+                && self.refused.is_empty()
+                && let Some(lease) = self.port.choose_by(affinity)
+            {
+                return Ok(lease);
+            }
+            let source = || Some(self.source);
             if self.failed.len() < usize::from(MAX_TRIES)
                 && let Some(lease) = self.port.choose_again(&self.failed, &self.refused, source)
             {

@@ -10,7 +10,7 @@ use hyper::{Request, StatusCode};
 use super::session::Session;
 use crate::{
     access::{Log, RequestRecord},
-    port::{Endpoint, Finished, Port, Watch},
+    port::{Endpoint, Finished, Port, Visitor, Watch},
 };
 
 /// The status of a request whose client has left before the response, as in nginx.
@@ -21,6 +21,7 @@ pub(super) struct Exchange {
     begun: Instant,
     route: Option<Arc<Port>>,
     sent: Option<(Arc<Endpoint>, Instant)>,
+    visitor: Option<Visitor>,
     /// Present while the client waits for an endpoint of a split.
     watch: Option<Watch>,
     /// The endpoint's status, and when it arrived.
@@ -47,6 +48,7 @@ impl Exchange {
             begun: Instant::now(),
             route: None,
             sent: None,
+            visitor: None,
             watch: None,
             answer: None,
             reply: None,
@@ -68,9 +70,15 @@ impl Exchange {
     }
 
     /// If a request is repeated, only its last endpoint counts.
-    pub(super) fn note_sent(&mut self, endpoint: &Arc<Endpoint>, at: Instant) {
+    pub(super) fn note_sent(
+        &mut self,
+        endpoint: &Arc<Endpoint>,
+        at: Instant,
+        visitor: Option<Visitor>,
+    ) {
         self.sent = Some((Arc::clone(endpoint), at));
-        self.watch = endpoint.watch(at);
+        self.watch = endpoint.watch(at, visitor);
+        self.visitor = visitor;
     }
 
     /// Takes back [`Exchange::note_sent`]: the endpoint had closed the kept connection.
@@ -114,6 +122,7 @@ impl Drop for Exchange {
                 status: self.answer.map(|(status, _)| status),
                 latency: self.since(*at),
                 has_failed: self.has_failed,
+                visitor: self.visitor,
             });
         }
         let (status, latency) = self

@@ -52,3 +52,12 @@ pub(super) fn has_failed(headers: &HeaderMap) -> bool {
     let status = headers.get(STATUS).and_then(|one| one.to_str().ok());
     status.is_some_and(|status| SERVER_ERRORS.contains(&status))
 }
+
+/// The trailers of a call whose endpoint is gone.
+pub(super) fn unavailable() -> HeaderMap {
+    let message = HeaderValue::from_static("swarmlet: the connection to the task has ended");
+    HeaderMap::from_iter([
+        (STATUS, HeaderValue::from_static("14")),
+        (HeaderName::from_static("grpc-message"), message),
+    ])
+}

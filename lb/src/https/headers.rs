@@ -14,7 +14,7 @@ use super::refusal::Refusal;
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const OTHER_CODING: &str = "a transfer coding other than chunked";
 
 /// What an endpoint learns about the way of a request.
@@ -97,6 +97,10 @@ pub(super) fn to_client(head: &mut response::Parts) -> Result<(), Refusal> {
         }
         headers.remove(CONTENT_LENGTH);
     }
+    // Clients of HTTP/2 refuse a length without its body.
+    if head.status == StatusCode::NO_CONTENT {
+        headers.remove(CONTENT_LENGTH);
+    }
     let switches = head.status == StatusCode::SWITCHING_PROTOCOLS;
     let upgrade = switches.then(|| headers.get(UPGRADE).cloned()).flatten();
     remove_hop_by_hop(headers, |_| false);
@@ -146,7 +150,10 @@ fn is_name_and_port(host: &Authority) -> bool {
 }
 
 /// The elements of a header that is a list.
-fn elements(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+pub(super) fn elements(
+    headers: &HeaderMap,
+    name: HeaderName,
+) -> impl DoubleEndedIterator<Item = &[u8]> {
     let lines = headers.get_all(name).into_iter();
     lines
         .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))

@@ -13,7 +13,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{lock, sender::Sender, wire::Wire, worker::Worker};
-use crate::{port::Endpoint, room::Permit, select::EndpointKey, shared::Shared};
+use crate::{clock::now_ms, port::Endpoint, room::Permit, select::EndpointKey, shared::Shared};
 
 /// An endpoint, a version of HTTP and a PROXY header. A connection that began with a header serves
 /// only that client.
@@ -23,6 +23,8 @@ pub(super) type Key = (EndpointKey, Version, Vec<u8>);
 pub(super) struct Link {
     pub(super) sender: Sender,
     pub(super) wire: Wire,
+    /// It was opened because the endpoint may not keep connections open. One such connection is kept to find that out.
+    pub(super) is_trial: bool,
     endpoint: Arc<Endpoint>,
     key: Key,
     _task: AbortOnDropHandle<()>,
@@ -55,10 +57,33 @@ impl Link {
         Ok(Self {
             sender,
             wire,
+            is_trial: false,
             endpoint,
             key,
             _task: task,
         })
+    }
+
+    /// Records that the endpoint has kept the connection open after a response.
+    pub(super) fn note_open(&self) {
+        if self.key.1 != Version::HTTP_2 {
+            self.endpoint.persistence.note_open(now_ms);
+        }
+    }
+
+    /// Records that the endpoint has closed the connection, although its last response did not announce that.
+    pub(super) fn note_closed(&self) {
+        if self.key.1 != Version::HTTP_2 {
+            self.endpoint.persistence.note_closed(now_ms());
+        }
+    }
+
+    fn check_kept(&self) -> bool {
+        let is_open = self.sender.is_ready();
+        if !is_open {
+            self.note_closed();
+        }
+        is_open
     }
 }
 
@@ -77,14 +102,17 @@ impl Pool {
         let list = idle.get_mut(key)?;
         std::iter::from_fn(|| list.pop())
             .map(|one| one.link)
-            .find(|link| link.sender.is_ready())
+            .find(Link::check_kept)
     }
 
     /// Keeps or closes a connection whose response is complete.
-    pub(super) fn put(&self, link: Link) {
+    pub(super) fn put(&self, mut link: Link) {
         // The check is under the lock, so that a sweep for a new table cannot miss the link.
         let mut idle = lock(&self.idle);
-        if self.is_wanted(&link)
+        let is_surplus = std::mem::take(&mut link.is_trial)
+            && idle.get(&link.key).is_some_and(|list| !list.is_empty());
+        if !is_surplus
+            && self.is_wanted(&link)
             && let Some(permit) = self.shared.room.take_spare()
         {
             link.wire.release();
@@ -106,7 +134,11 @@ impl Pool {
     pub(super) fn sweep(&self) {
         lock(&self.idle).retain(|_, list| {
             list.retain(|Idle { link, since, .. }| {
-                let stays = since.elapsed() < self.shared.timeouts.kept && self.is_wanted(link);
+                let has_expired = since.elapsed() >= self.shared.timeouts.kept;
+                if link.check_kept() && has_expired {
+                    link.note_open();
+                }
+                let stays = !has_expired && self.is_wanted(link);
                 if !stays {
                     link.wire.close_in_order();
                 }

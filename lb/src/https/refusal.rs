@@ -1,6 +1,11 @@
 //! The error pages of the balancer. Anyone can read them, so they name no service and no address.
 
-use hyper::StatusCode;
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{
+    Response, StatusCode,
+    header::{HeaderValue, WWW_AUTHENTICATE},
+};
 
 use crate::{pages::Answer, socket::ConnectError};
 
@@ -29,10 +34,16 @@ pub(super) enum Refusal {
         "the service sent no valid response ({0}): check its log, and that it speaks plain HTTP/1.1 on the target port, or HTTP/2 for gRPC"
     )]
     Response(String),
+    #[error("the service did not begin its response within the route's response-timeout")]
+    Late,
+    #[error("this site needs a user name and a password")]
+    Unauthorized,
+    #[error("this site does not allow your network")]
+    Forbidden,
 }
 
 impl Refusal {
-    pub(super) fn page(&self) -> Answer {
+    pub(super) fn page(&self) -> Response<Full<Bytes>> {
         let status = match self {
             Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
             Self::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
@@ -40,8 +51,18 @@ impl Refusal {
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Self::NoEndpoint => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unreachable(_) | Self::Response(_) => StatusCode::BAD_GATEWAY,
+            Self::Late => StatusCode::GATEWAY_TIMEOUT,
+            Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::Forbidden => StatusCode::FORBIDDEN,
         };
-        Answer::plain(status, format!("{status}\nswarmlet: {self}\n"))
+        let mut page =
+            Answer::plain(status, format!("{status}\nswarmlet: {self}\n")).into_response();
+        if matches!(self, Self::Unauthorized) {
+            let challenge =
+                HeaderValue::from_static(r#"Basic realm="restricted", charset="UTF-8""#);
+            page.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+        }
+        page
     }
 }
 

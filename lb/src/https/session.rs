@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
     pin::{Pin, pin},
     sync::{Arc, Mutex},
     time::Duration,
@@ -9,6 +10,8 @@ use std::{
 
 use futures_util::FutureExt;
 use hyper::{
+    Request,
+    body::{Body, Incoming},
     header::HeaderValue,
     server::conn::{http1, http2},
     service::service_fn,
@@ -21,6 +24,7 @@ use tokio::{
 };
 
 use super::{
+    backlog::{Backlog, CONNECTION_WINDOW, STREAM_WINDOW},
     client::Client,
     escaped::Escaped,
     forward,
@@ -35,8 +39,8 @@ use crate::{access::End, proxy::Addresses, room::Permit};
 
 /// Limit of hyper's buffers, and so of the head of a message. Common servers allow 8 to 32 KiB.
 pub(super) const BUFFER_LEN: usize = 64 * 1024;
-/// Concurrent requests of an HTTP/2 client: the minimum that RFC 9113 recommends.
-const MAX_STREAMS: u32 = 100;
+/// Concurrent requests of an HTTP/2 client: a gRPC channel with a thousand streams has room for further calls.
+const MAX_STREAMS: u32 = 1_280;
 /// Interval at which a waiting request checks for a spare descriptor, as the engines do.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 
@@ -50,6 +54,8 @@ pub(super) struct Session {
     /// The one descriptor for an endpoint that the client's permit includes.
     descriptor: Arc<Semaphore>,
     activity: Mutex<Activity>,
+    /// Present in HTTP/2.
+    backlog: Option<Backlog>,
 }
 
 struct Activity {
@@ -85,18 +91,25 @@ pub(super) async fn serve(
         addresses,
         forwarded_for: source.try_into().expect("an IP address is ASCII"),
         upgrade: Mutex::default(),
+        backlog: (protocol == Protocol::Http2).then(Backlog::default),
         descriptor: Arc::new(Semaphore::new(1)),
         activity: Mutex::new(Activity {
             requests: 0,
             last_end: Instant::now(),
         }),
     });
-    let service = service_fn(|request| {
-        forward::answer(Arc::clone(&session), request).map(Ok::<_, Infallible>)
+    let service = service_fn(|request: Request<Incoming>| {
+        let backlog = session.backlog.as_ref();
+        let entry = backlog
+            .filter(|_| !request.body().is_end_stream())
+            .map(Backlog::enter);
+        forward::answer(Arc::clone(&session), request, entry).map(Ok::<_, Infallible>)
     });
     let end = if protocol == Protocol::Http2 {
         let connection = http2::Builder::new(TokioExecutor::new())
             .max_concurrent_streams(MAX_STREAMS)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(BUFFER_LEN as u32)
             .max_send_buf_size(BUFFER_LEN)
             .serve_connection(TokioIo::new(stream), service);
@@ -167,9 +180,16 @@ impl Session {
         let mut lost = pin!(seldom(until_lost(&wires, worker)));
         let mut is_closing = false;
         let ended = loop {
+            let served = poll_fn(|cx| {
+                let polled = connection.as_mut().poll(cx);
+                if let Some(backlog) = &self.backlog {
+                    backlog.update(wire.take_received(), &self.client);
+                }
+                polled
+            });
             tokio::select! {
                 biased;
-                ended = &mut connection => break ended,
+                ended = served => break ended,
                 () = &mut lost => return End::Reset,
                 () = seldom(self.until_unwanted(protocol)), if !is_closing => {
                     close(connection.as_mut());
@@ -194,7 +214,12 @@ impl Session {
     async fn until_unwanted(&self, protocol: Protocol) {
         let worker = &self.client.worker;
         let timeouts = &worker.shared.timeouts;
-        let idle = self.until_idle(timeouts.request);
+        let idle = async {
+            self.until_idle(timeouts.request).await;
+            if self.client.gate.trusts(self.addresses.source.ip()) {
+                self.until_idle(timeouts.proxy_idle).await;
+            }
+        };
         // HTTP/2 can close without losing a request. With HTTP/1.1 a request may be on its way,
         // so the next response announces the close, and only a silent client is closed without.
         if worker.parting.run_until_cancelled(idle).await.is_none() && protocol == Protocol::Http1 {

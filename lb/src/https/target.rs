@@ -2,9 +2,9 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use hyper::{Uri, header::HeaderValue, http::uri::PathAndQuery};
+use hyper::{HeaderMap, Uri, header::HeaderValue, http::uri::PathAndQuery};
 
-use super::refusal::Refusal;
+use super::{cookie::Cookie, forwarded, refusal::Refusal, session::Session};
 use crate::{
     port::Port,
     route::strip,
@@ -24,7 +24,8 @@ pub(super) struct Route {
     pub(super) port: Arc<Port>,
     /// The prefix, if endpoints get paths without it.
     pub(super) stripped: Option<HeaderValue>,
-    settings: table::Route,
+    pub(super) settings: table::Route,
+    cookies: Option<[Cookie; 2]>,
 }
 
 impl Target {
@@ -39,8 +40,16 @@ impl Target {
         Self::Http(Arc::new(Route {
             port,
             stripped: prefix.filter(|_| strips),
+            cookies: settings.cookie.then(|| Cookie::pair(&listener.service)),
             settings,
         }))
+    }
+
+    pub(super) fn route(&self) -> Option<&Arc<Route>> {
+        match self {
+            Self::Http(route) => Some(route),
+            Self::Raw(_) | Self::Redirect(_) => None,
+        }
     }
 
     pub(super) fn port(&self) -> Option<&Arc<Port>> {
@@ -56,6 +65,23 @@ impl Route {
     pub(super) fn trusts(&self, client: IpAddr) -> bool {
         let mut networks = self.settings.trust_proxy.iter();
         networks.any(|network| network.contains(client))
+    }
+
+    /// See [`forwarded::client`].
+    pub(super) fn client(&self, headers: &HeaderMap, peer: IpAddr) -> Option<IpAddr> {
+        forwarded::client(headers, peer, |address| self.trusts(address))
+    }
+
+    /// Whether the client has used HTTPS, to this balancer or to a trusted proxy.
+    pub(super) fn is_https(&self, headers: &HeaderMap, session: &Session) -> bool {
+        let told =
+            forwarded::is_https(headers).filter(|_| self.trusts(session.addresses.source.ip()));
+        told.unwrap_or(session.client.is_tls)
+    }
+
+    /// `None` without sticky sessions.
+    pub(super) fn cookie(&self, headers: &HeaderMap, session: &Session) -> Option<&Cookie> {
+        Some(&self.cookies.as_ref()?[usize::from(self.is_https(headers, session))])
     }
 
     /// The path and query for the endpoint; `None` if they stay. A route without a prefix has every

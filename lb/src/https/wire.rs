@@ -46,6 +46,8 @@ struct State {
     user: Option<(Lease, Arc<Client>)>,
     put_back: Bytes,
     active_at: Instant,
+    sent_at: Instant,
+    received: usize,
     has_answered: bool,
     is_half_closed: bool,
 }
@@ -53,11 +55,14 @@ struct State {
 impl Wire {
     /// The socket must have [`reset_when_closed`](crate::socket::reset_when_closed).
     pub(super) fn new(socket: TcpStream) -> Self {
+        let now = Instant::now();
         Self(Arc::new(Mutex::new(State {
             socket,
             user: None,
             put_back: Bytes::new(),
-            active_at: Instant::now(),
+            active_at: now,
+            sent_at: now,
+            received: 0,
             has_answered: false,
             is_half_closed: false,
         })))
@@ -98,6 +103,20 @@ impl Wire {
     /// Whether bytes have arrived since [`Wire::lend`].
     pub(super) fn has_answered(&self) -> bool {
         lock(&self.0).has_answered
+    }
+
+    /// The number of bytes that have arrived since the last call.
+    pub(super) fn take_received(&self) -> usize {
+        std::mem::take(&mut lock(&self.0).received)
+    }
+
+    /// Waits until nothing was sent for this long, from now on.
+    pub(super) async fn until_nothing_is_sent(&self, limit: Duration) {
+        let mut left = limit;
+        while !left.is_zero() {
+            sleep(left).await;
+            left = limit.saturating_sub(lock(&self.0).sent_at.elapsed());
+        }
     }
 
     /// Whether at least one side has sent its FIN.
@@ -163,6 +182,10 @@ pub(super) async fn until_lost(wires: &[&Wire], worker: &Worker) {
 impl State {
     fn count(&mut self, sent: usize, received: usize) {
         self.active_at = Instant::now();
+        self.received = self.received.saturating_add(received);
+        if sent > 0 {
+            self.sent_at = self.active_at;
+        }
         if let Some((lease, client)) = &self.user {
             let moved = Moved {
                 to_endpoint: sent as u64,

@@ -12,6 +12,8 @@ use std::{
 use arc_swap::ArcSwapOption;
 
 use super::{
+    affinity::alias,
+    persistence::Persistence,
     split::Membership,
     times::Times,
     watch::{Mark, Unanswered},
@@ -66,6 +68,8 @@ pub(crate) struct Endpoint {
     pub(crate) key: EndpointKey,
     pub(crate) listen: ListenAddress,
     pub(crate) id: String,
+    pub(super) alias: u64,
+    pub(crate) persistence: Persistence,
     pub(crate) address: SocketAddr,
     /// Only the extension reaches it, so its connects say nothing about the direct way to its host.
     pub(crate) is_private: bool,
@@ -98,6 +102,8 @@ impl Endpoint {
             key,
             listen,
             id: listed.id.clone(),
+            alias: alias(&listed.id),
+            persistence: Persistence::default(),
             address: listed.address,
             is_private: listed.is_private,
             counters: Counters::default(),

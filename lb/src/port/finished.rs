@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Endpoint;
+use super::{Endpoint, Visitor};
 
 /// The result of one HTTP request at one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub(crate) struct Finished {
     /// The endpoint sent no valid response or an incomplete body, or its gRPC status is one that
     /// corresponds to 5xx. Never the fault of the client.
     pub(crate) has_failed: bool,
+    /// Present if a cookie keeps the client on the endpoint.
+    pub(crate) visitor: Option<Visitor>,
 }
 
 impl Endpoint {

@@ -10,21 +10,21 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 use super::{
-    Endpoint, Finished, Port,
+    Endpoint, Finished, Port, Visitor,
     endpoint::Counters,
     state::Choice,
+    tally::{Tallies, Tally, count},
     watch::{LONG, Mark, Watched},
 };
 use crate::{
     random::random,
     select::EndpointKey,
-    table::{GroupCounts, Listener, Policy, Protocol, Split, SplitCounts},
+    table::{Listener, Policy, Protocol, Split, SplitCounts},
 };
 
 /// The splits of the current table.
@@ -41,17 +41,8 @@ struct Round {
     number: u64,
     percent: u32,
     is_timed: AtomicBool,
-    new: Tally,
-    old: Tally,
-}
-
-#[derive(Debug, Default)]
-struct Tally {
-    requests: AtomicU64,
-    errors: AtomicU64,
-    timed: AtomicU64,
-    slower: [AtomicU64; GroupCounts::BOUNDS_MS.len()],
-    watched: Watched,
+    new: Tallies,
+    old: Tallies,
 }
 
 /// Where the traffic of an endpoint is counted.
@@ -61,6 +52,7 @@ pub(super) struct Membership {
     is_new: bool,
     /// Whether requests are counted instead of connections.
     is_http: bool,
+    cohort: Option<u8>,
 }
 
 /// The ready endpoints of a port that has some in both groups.
@@ -115,30 +107,21 @@ impl Splits {
     }
 }
 
-impl Tally {
-    fn read(&self) -> GroupCounts {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        GroupCounts {
-            requests: read(&self.requests),
-            errors: read(&self.errors),
-            timed: read(&self.timed),
-            slower: self.slower.iter().map(read).collect(),
-            answers: Some(self.watched.read(Instant::now())),
-        }
-    }
-
-    fn time(&self, latency: Duration) {
-        count(&self.timed);
-        for (counter, bound) in self.slower.iter().zip(GroupCounts::BOUNDS_MS) {
-            if latency <= Duration::from_millis(bound) {
-                break;
-            }
-            count(counter);
+impl Groups {
+    pub(super) fn has_share(&self, key: EndpointKey) -> bool {
+        match self.percent {
+            0 => self.old.contains(&key),
+            100 => self.new.contains(&key),
+            _ => true,
         }
     }
 }
 
 impl Membership {
+    pub(super) fn round_bits(&self) -> u16 {
+        self.round.number as u16
+    }
+
     pub(super) fn watched(&self) -> &Watched {
         &self.tally().watched
     }
@@ -149,14 +132,10 @@ impl Membership {
 
     fn tally(&self) -> &Tally {
         match self.is_new {
-            true => &self.round.new,
-            false => &self.round.old,
+            true => self.round.new.of(self.cohort),
+            false => self.round.old.of(self.cohort),
         }
     }
-}
-
-fn count(counter: &AtomicU64) {
-    counter.fetch_add(1, Ordering::Relaxed);
 }
 
 impl Port {
@@ -184,6 +163,7 @@ impl Port {
                 round: Arc::clone(round),
                 is_new: *is_new,
                 is_http,
+                cohort: None,
             });
             tracked.endpoint.set_membership(membership);
         }
@@ -211,6 +191,22 @@ impl Choice {
 }
 
 impl Endpoint {
+    /// Where a request counts. In a canary, clients who had an old endpoint before the round do not count: they were not
+    /// drawn, and may behave unlike new arrivals.
+    pub(super) fn membership_for(&self, visitor: Option<Visitor>) -> Option<Arc<Membership>> {
+        let own = self.membership()?;
+        let Some(visitor) = visitor.filter(|_| !matches!(own.round.percent, 0 | 100)) else {
+            return Some(own);
+        };
+        (own.is_new || visitor.round == own.round_bits()).then(|| {
+            Arc::new(Membership {
+                round: Arc::clone(&own.round),
+                cohort: Some(visitor.cohort),
+                ..*own
+            })
+        })
+    }
+
     pub(super) fn compare_connection(&self, mark: &Mark, port: &Counters) {
         if let Some(membership) = self.membership()
             && !membership.is_http
@@ -245,7 +241,7 @@ impl Endpoint {
 
     /// Counts a request. If its client has left, the time until then still shows whether it was slow.
     pub(super) fn compare_request(&self, finished: Finished) {
-        let Some(membership) = self.membership() else {
+        let Some(membership) = self.membership_for(finished.visitor) else {
             return;
         };
         let tally = membership.tally();
@@ -264,9 +260,12 @@ impl Endpoint {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use serde_json::json;
 
     use super::*;
+    use crate::table::GroupCounts;
     use crate::{event::Hub, health::Outcome};
 
     fn split(round: u64, percent: u32) -> Split {
@@ -347,7 +346,7 @@ mod tests {
                 .choose(&[], || None)
                 .unwrap();
             let ago = |seconds| Instant::now() - Duration::from_secs(seconds);
-            let open = [0, 1, 6].map(|seconds| lease.endpoint().watch(ago(seconds)));
+            let open = [0, 1, 6].map(|seconds| lease.endpoint().watch(ago(seconds), None));
             let read = |splits: &Splits| {
                 let answers = splits.counts()[0].new.answers.unwrap();
                 [answers.pending, answers.waiting, answers.abandoned]
@@ -355,7 +354,7 @@ mod tests {
             assert_eq!(read(&splits), [2, 1, 0]);
             assert_eq!(read(&splits.next(&[split(2, 100)])), [0; 3]);
             lease.endpoint().set_membership(None);
-            assert!(lease.endpoint().watch(ago(0)).is_none());
+            assert!(lease.endpoint().watch(ago(0), None).is_none());
             drop(open);
             assert_eq!(read(&splits), [0, 0, abandoned]);
         }
@@ -375,6 +374,7 @@ mod tests {
         let lease = port.choose(&[], || None).unwrap();
         for (status, ms) in [(Some(404), 50), (Some(503), 51), (None, 300)] {
             lease.endpoint().note_request(Finished {
+                visitor: None,
                 status,
                 latency: Duration::from_millis(ms),
                 has_failed: false,

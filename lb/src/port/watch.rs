@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Endpoint, split::Membership};
+use super::{Endpoint, Visitor, split::Membership};
 use crate::{connection::Moved, table::Answers};
 
 /// An open request counts as unanswered after this time. Few healthy programs pause for so long.
@@ -70,8 +70,8 @@ impl Watched {
 
 impl Endpoint {
     /// Begins to follow a request, if the endpoint is part of a split.
-    pub(crate) fn watch(&self, sent: Instant) -> Option<Watch> {
-        let membership = self.membership()?;
+    pub(crate) fn watch(&self, sent: Instant, visitor: Option<Visitor>) -> Option<Watch> {
+        let membership = self.membership_for(visitor)?;
         let mut requests = lock(&membership.watched().0);
         requests.last_key += 1;
         let key = requests.last_key;
@@ -118,7 +118,7 @@ impl Mark {
 
     pub(super) fn note_moved(&self, endpoint: &Endpoint, moved: Moved) {
         let Some(key) = self.key() else { return };
-        let watch = || endpoint.watch(Instant::now());
+        let watch = || endpoint.watch(Instant::now(), None);
         if moved.to_client > 0 {
             if let Some(watch) = self.clear(endpoint).or_else(watch) {
                 watch.end(Some(200));

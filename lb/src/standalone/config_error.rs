@@ -9,7 +9,7 @@ use toml::{
 };
 
 /// Allowed values for each key.
-const ALLOWED: [(&str, &str); 41] = [
+const ALLOWED: [(&str, &str); 43] = [
     (
         "accept_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -24,6 +24,7 @@ const ALLOWED: [(&str, &str); 41] = [
     ),
     ("certificate", PATH),
     ("connect_ms", MILLISECONDS),
+    ("cookie", YES_OR_NO),
     ("control", PATH),
     ("draining", YES_OR_NO),
     ("drain_timeout_ms", MILLISECONDS),
@@ -67,6 +68,7 @@ const ALLOWED: [(&str, &str); 41] = [
     ("proxy_header_ms", MILLISECONDS),
     ("proxy_protocol", "\"v1\" or \"v2\""),
     ("raw", YES_OR_NO),
+    ("response_timeout_ms", MILLISECONDS_FROM_1),
     (
         "route",
         "a table, as in { hosts = [\"example.com\"], path = \"/api\" }",

@@ -120,6 +120,8 @@ struct RawRoute {
     path: String,
     strip_path: bool,
     trust_proxy: Vec<Network>,
+    cookie: bool,
+    response_timeout_ms: Option<NonZeroU64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -310,6 +312,9 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
             path: route.path.trim_end_matches('/').to_owned(),
             strip_path: route.strip_path,
             trust_proxy: route.trust_proxy.clone(),
+            cookie: route.cookie,
+            response_timeout_ms: route.response_timeout_ms.map(u64::from),
+            ..Route::default()
         }),
     }
 }

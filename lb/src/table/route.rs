@@ -1,8 +1,9 @@
 //! The parts of a table for routes by name and path.
 
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::{ListenAddress, Listener, Table, TableError};
+use super::{Endpoint, ListenAddress, Listener, Table, TableError};
 use crate::{network::Network, route::is_prefix};
 
 /// Which HTTP requests a listener gets, and how they are forwarded.
@@ -18,6 +19,37 @@ pub struct Route {
     pub strip_path: bool,
     /// Clients from these networks may set `X-Forwarded-For` and `X-Forwarded-Proto`.
     pub trust_proxy: Vec<Network>,
+    /// A cookie keeps each client on its endpoint. The listener's policy chooses the first one.
+    pub cookie: bool,
+    /// How long an endpoint may take to begin its response, after the last byte that it got.
+    pub response_timeout_ms: Option<u64>,
+    /// Requests for any other name are redirected to this one.
+    pub redirect_to: Option<String>,
+    /// Only clients from these networks pass. An empty list admits none.
+    pub allow: Option<Vec<Network>>,
+    /// Only clients with one of these credentials pass. An empty list admits none.
+    pub basic_auth: Option<Vec<Credential>>,
+    /// Empty, except on the control socket. A balancer of 0.2.0 ignores guards, so it must find no endpoints behind them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub guarded_endpoints: Vec<Endpoint>,
+}
+
+/// The digest of `user:password`. The time of a comparison of digests says nothing about the password.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credential(Vec<u8>);
+
+impl Credential {
+    /// Takes `user:password`.
+    #[must_use]
+    pub fn new(pair: &[u8]) -> Self {
+        Self(digest(&SHA256, pair).as_ref().to_vec())
+    }
+}
+
+impl std::fmt::Debug for Credential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Credential(…)")
+    }
 }
 
 /// What a port redirects to HTTPS.
@@ -68,6 +100,18 @@ impl Listener {
 }
 
 impl Table {
+    /// Converts to the form on the control socket, and back: see [`Route::guarded_endpoints`].
+    pub(crate) fn with_guarded_endpoints_swapped(mut self) -> Self {
+        for listener in &mut self.listeners {
+            if let Some(route) = &mut listener.route
+                && (route.allow.is_some() || route.basic_auth.is_some())
+            {
+                std::mem::swap(&mut route.guarded_endpoints, &mut listener.endpoints);
+            }
+        }
+        self
+    }
+
     /// `None` if the port has no redirect.
     pub(crate) fn redirected(&self, listen: ListenAddress) -> Option<Redirected> {
         let to = self.redirects.iter().find(|one| one.listen == listen)?.to;
@@ -77,5 +121,20 @@ impl Table {
         names.sort();
         names.dedup();
         Some(Redirected { names, to: to.port })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_balancer_that_ignores_guards_finds_no_endpoints_behind_them() {
+        let text = r#"{"version": 1, "listeners": [{"port": 80, "service": "web", "route": {"allow": []},
+            "endpoints": [{"id": "a", "address": "127.0.0.1:1", "state": "ready"}]}]}"#;
+        let table: Table = serde_json::from_str(text).unwrap();
+        let sent = table.clone().with_guarded_endpoints_swapped();
+        assert_eq!(sent.listeners[0].endpoints, []);
+        assert_eq!(sent.with_guarded_endpoints_swapped(), table);
     }
 }

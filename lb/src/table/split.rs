@@ -47,6 +47,9 @@ pub struct GroupCounts {
     /// `None` from a balancer of version 0.2.0.
     #[serde(default)]
     pub answers: Option<Answers>,
+    /// The parts of these counts that belong to the worst cohorts of clients with cookies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cohorts: Vec<(u8, GroupCounts)>,
 }
 
 /// What has become of the requests that began in a round, except errors. `port/watch.rs` has the times.

@@ -1,10 +1,13 @@
 //! Ports that end TLS. This file has the set-up.
 
 mod endpoints;
+mod guards;
 mod handshakes;
 mod limits;
 mod requests;
 mod routes;
+mod servers;
+mod sessions;
 mod splits;
 
 use std::{io, net::SocketAddr, sync::Arc};
@@ -16,7 +19,7 @@ use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use swarmlet_lb::{
     Config,
     status::Ack,
-    table::{Certificate, Endpoint, Listener, Table, Tls},
+    table::{Certificate, Endpoint, Listener, Route, Table, Tls},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -99,6 +102,11 @@ impl Site {
 
     pub(crate) async fn set_endpoints(&mut self, endpoints: Vec<Endpoint>) {
         self.table.listeners[0].endpoints = endpoints;
+        self.apply().await;
+    }
+
+    async fn edit_route(&mut self, edit: impl FnOnce(&mut Route)) {
+        edit(self.table.listeners[0].route.get_or_insert_default());
         self.apply().await;
     }
 
@@ -206,6 +214,26 @@ async fn body(stream: &mut (impl AsyncRead + Unpin)) -> String {
 pub(crate) async fn get(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), host: &str) -> String {
     send(stream, &GET.replace("a.test", host)).await;
     body(stream).await
+}
+
+/// The whole response to a request for `NAME/PATH` with these lines of headers.
+async fn fetch(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    url: &str,
+    headers: &[&str],
+) -> String {
+    let (host, path) = url.split_once('/').unwrap();
+    let headers = [headers, &["Connection: close"]].concat().join("\r\n");
+    send(
+        &mut stream,
+        &format!("GET /{path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n\r\n"),
+    )
+    .await;
+    rest(&mut stream).await.unwrap()
+}
+
+fn trust_loopback(route: &mut Route) {
+    route.trust_proxy = vec!["127.0.0.0/8".parse().unwrap()];
 }
 
 /// Lets the endpoint answer, and checks that the client gets the answer.

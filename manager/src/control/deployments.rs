@@ -19,7 +19,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
-use super::{ControlService, MAX_ATTEMPTS, certificates, files, plan, ports, required};
+use super::{ControlService, MAX_ATTEMPTS, files, plan, ports, required};
 use crate::{propose, random, status};
 
 /// The maximum length of a user's name in bytes. It is only shown.
@@ -192,7 +192,7 @@ impl ControlService {
         stack_change(change, &mut random).ok_or_else(|| Status::invalid_argument(other))
     }
 
-    /// Checks that services belong to the stack, and that their stored certificates fit. The client checks new ones.
+    /// Checks that services belong to the stack, and that their stored secrets fit the ports. The client checks new ones.
     fn check_services(
         &self,
         state: &State,
@@ -201,10 +201,10 @@ impl ControlService {
         changes: &[StackChange],
     ) -> Result<(), Status> {
         let staged = state.staged(id).into_iter().flat_map(|one| &one.changes);
-        let new_files: Vec<&String> = staged
+        let new_files: Vec<String> = staged
             .chain(changes)
             .filter_map(|change| match change {
-                StackChange::PutFile { spec, .. } => Some(&spec.name),
+                StackChange::PutFile { spec, .. } => Some(spec.name.clone()),
                 _ => None,
             })
             .collect();
@@ -216,11 +216,7 @@ impl ControlService {
                 let text = format!("service {} lacks the label of stack {stack}", spec.name);
                 return Err(Status::invalid_argument(text));
             }
-            let is_new = |name: &String| new_files.contains(&name);
-            let stored = spec
-                .tls()
-                .filter(|tls| !tls.secret.as_ref().is_some_and(is_new));
-            certificates::check_secrets(state, &spec.name, stored, self.raft.now())?;
+            ports::check_secrets(state, spec, &new_files, self.raft.now())?;
         }
         Ok(())
     }

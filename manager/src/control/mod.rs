@@ -189,7 +189,7 @@ impl Control for ControlService {
     ) -> Answer<v1::CreateServiceResponse> {
         let state = self.current().await?;
         let (spec, warnings) = self.new_service(&state, request.into_inner()).await?;
-        certificates::check_secrets(&state, &spec.name, spec.tls(), self.raft.now())?;
+        ports::check_secrets(&state, &spec, &[], self.raft.now())?;
         let id = ServiceId::from_random(random::bits().map_err(status::of_randomness)?);
         let command = Command::CreateService {
             id: id.clone(),
@@ -231,12 +231,14 @@ impl Control for ControlService {
                 expected: expected(service, request.expected),
                 message: "manually requested rollback".to_owned(),
             };
-            Ok((Some(command), service.id.to_string()))
+            let warnings = ports::guard_warnings(state, service.previous_spec.as_deref());
+            Ok((Some(command), (service.id.to_string(), warnings)))
         };
-        let (effect, id) = self.change(request.expected, make).await?;
+        let (effect, (id, warnings)) = self.change(request.expected, make).await?;
         Ok(Response::new(v1::RollbackServiceResponse {
             version: effect.version.0,
             id,
+            warnings,
         }))
     }
 

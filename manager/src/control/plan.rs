@@ -15,7 +15,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
-use super::{ControlService, certificates, expected, files, networks, nodes, required, resolve};
+use super::{ControlService, expected, files, networks, nodes, ports, required, resolve};
 use crate::{random, status};
 
 /// Maximum number of changes in one plan: as many as a deployment may have.
@@ -37,20 +37,22 @@ pub(super) async fn changes(
         )));
     }
     let (mut changes, mut warnings) = (Vec::new(), Vec::new());
-    // A plan does not contain the contents of its new files, so the client checks these certificates.
+    // A plan does not contain the contents of its new files, so the client checks these secrets.
     let mut new_files = Vec::new();
     for change in request.changes {
         let change = required(change.change, "change")?;
         if let Request::CreateFile(file) = &change {
-            new_files.push(file.spec.as_ref().map(|spec| spec.name.clone()));
+            new_files.extend(file.spec.as_ref().map(|spec| spec.name.clone()));
         }
         let change = one(state, control, change, &mut warnings).await?;
         if let Change::CreateService(spec) | Change::UpdateService { spec, .. } = &change {
-            let stored = spec.tls().filter(|tls| !new_files.contains(&tls.secret));
-            certificates::check_secrets(state, &spec.name, stored, control.raft.now())?;
+            ports::check_secrets(state, spec, &new_files, control.raft.now())?;
             // A real change gets these warnings with its verdict.
             let unnamed = data_warnings::unnamed_volumes(spec, state.tasks());
             warnings.extend(unnamed.iter().map(|warning| format!("{warning}\n")));
+        }
+        if let Change::UpdateService { spec, .. } = &change {
+            warnings.extend(ports::guard_warnings(state, &**spec));
         }
         changes.push(change);
     }
@@ -120,6 +122,10 @@ pub(super) async fn one(
         }
         Request::RollbackService(request) => {
             let service = resolve::service(state, &request.id)?;
+            warnings.extend(ports::guard_warnings(
+                state,
+                service.previous_spec.as_deref(),
+            ));
             Change::RollbackService {
                 id: service.id.clone(),
                 expected: expected(service, request.expected),

@@ -1,14 +1,49 @@
-//! Warnings about published ports.
+//! Checks and warnings about published ports.
 
-use swarmlet_core::model::{PortSpec, ServiceSpec};
+use swarmlet_core::guards;
+use swarmlet_core::model::{FileKind, PortSpec, ServiceSpec, Timestamp};
 use swarmlet_core::redirects;
 use swarmlet_core::state::State;
+use tonic::Status;
 
 use super::certificates;
+use crate::status;
+
+/// Refuses the secrets of ports that balancers could not use. `new_files` are not stored yet, so the client checks them.
+pub(super) fn check_secrets(
+    state: &State,
+    spec: &ServiceSpec,
+    new_files: &[String],
+    now: Timestamp,
+) -> Result<(), Status> {
+    let is_stored = |name: &str| new_files.iter().all(|new| new != name);
+    for (name, id) in spec.password_secrets().filter(|(name, _)| is_stored(name)) {
+        let current = || state.file_named(FileKind::Secret, name);
+        if let Some(file) = id.map_or_else(current, |id| state.file(id)) {
+            guards::check_passwords(&file.spec).map_err(|error| status::of_spec(&error))?;
+        }
+    }
+    let stored = spec
+        .tls()
+        .filter(|tls| tls.secret.as_deref().is_none_or(is_stored));
+    certificates::check_secrets(state, &spec.name, stored, now)
+}
+
+pub(super) fn guard_warnings<'a>(
+    state: &State,
+    spec: impl Into<Option<&'a ServiceSpec>>,
+) -> Vec<String> {
+    let warnings = spec
+        .into()
+        .into_iter()
+        .flat_map(|spec| guards::warnings(state, spec));
+    warnings.map(|text| format!("warning: {text}")).collect()
+}
 
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = certificates::warnings(state, spec);
     warnings.extend(first_udp_port(state, spec));
+    warnings.extend(guard_warnings(state, spec));
     warnings.extend(redirects::warning(state, spec).map(|text| text + "\n"));
     warnings
 }

@@ -8,7 +8,7 @@ use swarmlet_proto::v1;
 use tonic::Status;
 
 use super::images::Images;
-use super::{ControlService, certificates, expected, ports};
+use super::{ControlService, expected, ports};
 
 impl ControlService {
     pub(super) async fn update(
@@ -24,7 +24,7 @@ impl ControlService {
         };
         let make = |state: &State| {
             let (service, spec) = self.changed_service(state, &request, &images)?;
-            certificates::check_secrets(state, &spec.name, spec.tls(), self.raft.now())?;
+            ports::check_secrets(state, &spec, &[], self.raft.now())?;
             // A client that repeats a change waits for the same update, and must learn its result.
             let is_repeated = spec == service.spec && service.is_updating();
             let earlier = service.update_status.as_ref().filter(|_| !is_repeated);

@@ -1,7 +1,7 @@
 //! Converts the routing table.
 
 use swarmlet_core::endpoints::{
-    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Redirect,
+    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Passwords, Redirect,
     ServerCertificate, Table,
 };
 use swarmlet_core::model::{NodeId, Protocol, ServiceId, TaskId};
@@ -10,17 +10,19 @@ use super::Malformed;
 use super::field::{
     Field, address, array, enumeration, id, list, messages, mirrored, nested, port, record,
 };
-use super::ports::{WithOptions, proxy_protocol_from, proxy_protocol_to};
+use super::ports::{WithOptions, proxy_protocol_from, proxy_protocol_to, remove_known_notices};
 use crate::v1;
 
 mirrored!(EndpointState { Ready, Draining });
 record!(Https {
     certificates,
     challenges,
-    redirect
+    redirect,
+    passwords
 });
+record!(Passwords { id, content });
 record!(ServerCertificate { names, pem });
-nested!(ServerCertificate, Redirect);
+nested!(Passwords, ServerCertificate, Redirect);
 
 impl From<&Table> for v1::EndpointTable {
     fn from(table: &Table) -> Self {
@@ -49,6 +51,15 @@ impl TryFrom<v1::KernelKey> for KernelKey {
 impl From<&Listener> for v1::Listener {
     fn from(listener: &Listener) -> Self {
         let listen = listener.listen;
+        let mut options = Self::with_options(&listener.options);
+        if let Some(route) = options
+            .route
+            .as_mut()
+            .filter(|_| !listener.options.is_guarded())
+        {
+            // An older node may serve the route without its options.
+            remove_known_notices(route);
+        }
         Self {
             port: listen.port.into(),
             protocol: v1::Protocol::from(listen.protocol).into(),
@@ -59,7 +70,7 @@ impl From<&Listener> for v1::Listener {
             prefer_local: listener.prefer_local,
             expects_endpoint: listener.expects_endpoint,
             endpoints: messages(&listener.endpoints),
-            ..Self::with_options(&listener.options)
+            ..options
         }
     }
 }

@@ -80,6 +80,7 @@ impl LenientReader {
             https: Https {
                 certificates: self.list("certificates", https.certificates),
                 challenges: self.list("challenges", https.challenges),
+                passwords: self.list("passwords", https.passwords),
                 redirect: https
                     .redirect
                     .and_then(|it| self.keep(required("redirect", Some(it)))),

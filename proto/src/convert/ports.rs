@@ -2,6 +2,7 @@
 
 use swarmlet_core::model::{
     Forward, PortMode, PortOptions, PortRoute, PortSpec, PortTls, Protocol, ProxyProtocol,
+    RouteOption,
 };
 
 use super::Malformed;
@@ -18,13 +19,52 @@ record!(PortTls {
     secret,
     secret_id
 });
-record!(PortRoute {
-    hosts,
-    path,
-    strip_path,
-    trust_proxy
-});
 nested!(PortTls, PortRoute);
+
+/// A program drops the fields that it does not know, and would serve or store a route without its guard. Each option
+/// therefore adds a notice to `trust_proxy`. A program that knows the option removes it. Any other one refuses the route,
+/// and quotes the notice as an invalid network.
+fn notice(key: &str) -> String {
+    format!("{key} needs a newer version of swarmlet on every node and client")
+}
+
+pub(super) fn remove_known_notices(route: &mut v1::PortRoute) {
+    for row in route.options.keys().filter_map(|it| RouteOption::named(it)) {
+        let notice = notice(row.key);
+        route.trust_proxy.retain(|entry| *entry != notice);
+    }
+}
+
+impl From<&PortRoute> for v1::PortRoute {
+    fn from(route: &PortRoute) -> Self {
+        let mut trust_proxy: Vec<String> = route.trust_proxy.encode();
+        trust_proxy.extend(route.options.keys().map(|key| notice(key)));
+        Self {
+            hosts: route.hosts.clone(),
+            path: route.path.clone(),
+            strip_path: route.strip_path,
+            trust_proxy,
+            options: route.options.clone(),
+            basic_auth_id: route.basic_auth_id.encode(),
+        }
+    }
+}
+
+impl TryFrom<v1::PortRoute> for PortRoute {
+    type Error = Malformed;
+
+    fn try_from(mut message: v1::PortRoute) -> Result<Self, Malformed> {
+        remove_known_notices(&mut message);
+        Ok(Self {
+            hosts: message.hosts,
+            path: message.path,
+            strip_path: message.strip_path,
+            trust_proxy: Field::decode("trust_proxy", message.trust_proxy)?,
+            options: message.options,
+            basic_auth_id: Field::decode("basic_auth_id", message.basic_auth_id)?,
+        })
+    }
+}
 
 /// The default is absent, so that a specification without the kernel path has the bytes that version 0.1 gives it.
 impl Field<Option<i32>> for Forward {
@@ -109,5 +149,21 @@ impl TryFrom<v1::PortSpec> for PortSpec {
             options: message.options()?,
             address: Field::decode("address", message.address)?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_does_not_know_an_option_refuses_the_route() {
+        let mut route = None;
+        RouteOption::ALLOW.set(&mut route, "10.0.0.0/8").unwrap();
+        let mut message = v1::PortRoute::from(route.as_ref().unwrap());
+        assert_eq!(PortRoute::try_from(message.clone()).ok(), route);
+        message.options.clear();
+        let error = PortRoute::try_from(message).unwrap_err().to_string();
+        assert!(error.contains("allow needs a newer version"), "{error}");
     }
 }

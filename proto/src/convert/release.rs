@@ -2,7 +2,7 @@
 
 use swarmlet_core::endpoints::Split;
 use swarmlet_core::model::{Answers, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
-use swarmlet_core::release::Counted;
+use swarmlet_core::release::{Cohort, Counted};
 
 use super::field::{mirrored, nested, record};
 use crate::v1;
@@ -38,5 +38,6 @@ record!(Answers {
 });
 record!(ReleaseStep { expected, phase, percent, is_warm, counts, message; service = service_id });
 record!(Split { round, percent, is_timed; service = service_id, new = new_task_ids, old = old_task_ids });
-record!(Counted { round, counts; service = service_id });
-nested!(Answers, Release, ReleaseCounts, Served);
+record!(Cohort { number, counts });
+record!(Counted { round, counts, cohorts; service = service_id });
+nested!(Answers, Cohort, Release, ReleaseCounts, Served);

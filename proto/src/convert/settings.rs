@@ -9,7 +9,7 @@ mirrored!(UnhealthyAction { Restart, Eject });
 mirrored!(RestartCondition { Any, OnFailure, None });
 mirrored!(Concurrency { Forbid, Queue });
 mirrored!(MissedFires { One, Skip });
-mirrored!(LbPolicy { RoundRobin, LeastConn, SourceHash });
+mirrored!(LbPolicy { RoundRobin, LeastConn, SourceHash, Cookie });
 mirrored!(EndpointMode { Vip, Dnsrr });
 mirrored!(FailureAction { Pause, Continue, Rollback });
 mirrored!(UpdateOrder { StopFirst, StartFirst });

@@ -1349,6 +1349,7 @@ pub enum LbPolicy {
     RoundRobin = 1,
     LeastConn = 2,
     SourceHash = 3,
+    Cookie = 4,
 }
 impl LbPolicy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1361,6 +1362,7 @@ impl LbPolicy {
             Self::RoundRobin => "LB_POLICY_ROUND_ROBIN",
             Self::LeastConn => "LB_POLICY_LEAST_CONN",
             Self::SourceHash => "LB_POLICY_SOURCE_HASH",
+            Self::Cookie => "LB_POLICY_COOKIE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1370,6 +1372,7 @@ impl LbPolicy {
             "LB_POLICY_ROUND_ROBIN" => Some(Self::RoundRobin),
             "LB_POLICY_LEAST_CONN" => Some(Self::LeastConn),
             "LB_POLICY_SOURCE_HASH" => Some(Self::SourceHash),
+            "LB_POLICY_COOKIE" => Some(Self::Cookie),
             _ => None,
         }
     }
@@ -3024,13 +3027,22 @@ pub struct Split {
     pub old_task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What the balancers of one node have counted since a round began.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Counted {
     #[prost(string, tag = "1")]
     pub service_id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub round: u64,
     #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<ReleaseCounts>,
+    #[prost(message, repeated, tag = "4")]
+    pub cohorts: ::prost::alloc::vec::Vec<Cohort>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Cohort {
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    #[prost(message, optional, tag = "2")]
     pub counts: ::core::option::Option<ReleaseCounts>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -3494,7 +3506,7 @@ pub struct PortProblem {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PortSpec {
     #[prost(uint32, tag = "1")]
     pub target: u32,
@@ -3523,7 +3535,7 @@ pub struct PortSpec {
     #[prost(enumeration = "Forward", optional, tag = "350")]
     pub forward: ::core::option::Option<i32>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PortRoute {
     /// Only without TLS. Empty: all hosts.
     #[prost(string, repeated, tag = "1")]
@@ -3536,6 +3548,14 @@ pub struct PortRoute {
     /// In CIDR notation.
     #[prost(string, repeated, tag = "4")]
     pub trust_proxy: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// By the keys of `--publish`. Each one also has a notice in `trust_proxy`: see convert/ports.rs.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub options: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, optional, tag = "6")]
+    pub basic_auth_id: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PortTls {
@@ -4502,6 +4522,16 @@ pub struct Https {
     pub challenges: ::prost::alloc::vec::Vec<ServerCertificate>,
     #[prost(message, optional, tag = "3")]
     pub redirect: ::core::option::Option<Redirect>,
+    #[prost(message, repeated, tag = "4")]
+    pub passwords: ::prost::alloc::vec::Vec<Passwords>,
+}
+/// A secret of `basic-auth`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Passwords {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub content: ::core::option::Option<FileContent>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServerCertificate {
@@ -13010,6 +13040,8 @@ pub struct RollbackServiceResponse {
     pub version: u64,
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveServiceRequest {

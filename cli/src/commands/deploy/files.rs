@@ -48,7 +48,7 @@ impl<'a> Files<'a> {
             request.dry_run = true;
             let answer = call(client.control().create_file(request)).await?;
             if answer.changed {
-                check_certificate(stack, kind, spec)?;
+                check_port_secret(stack, kind, spec)?;
                 changed.push(Changed {
                     kind,
                     spec,
@@ -150,8 +150,15 @@ fn check(stack: &Stack, known: &[StoredFile]) -> Result<()> {
     Ok(())
 }
 
-/// Checks a secret that is the certificate of a port. The managers could do so only after the deployment has begun.
-fn check_certificate(stack: &Stack, kind: FileKind, file: &FileSpec) -> Result<()> {
+/// Checks a secret that a port uses. The managers could do so only after the deployment has begun.
+fn check_port_secret(stack: &Stack, kind: FileKind, file: &FileSpec) -> Result<()> {
+    let mut guards = stack
+        .services
+        .iter()
+        .flat_map(|it| it.spec.password_secrets());
+    if kind == FileKind::Secret && guards.any(|(name, _)| name == file.name) {
+        swarmlet_core::guards::check_passwords(file)?;
+    }
     for tls in stack.services.iter().flat_map(|service| service.spec.tls()) {
         if kind == FileKind::Secret && tls.secret.as_ref() == Some(&file.name) {
             Leaf::check_secret(file, &tls.names, now())?;

@@ -86,10 +86,10 @@ pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
     }
     let (id, current) = (service.id.to_string(), &service.spec);
     if call.text("rollback") == "previous" {
-        api.control()?
-            .rollback_service(v1::RollbackServiceRequest { id, expected })
-            .await?;
-        return ok(json!({"Warnings": null}));
+        let request = v1::RollbackServiceRequest { id, expected };
+        let answer = api.control()?.rollback_service(request).await?;
+        let warnings = Some(answer.into_inner().warnings).filter(|it| !it.is_empty());
+        return ok(json!({"Warnings": warnings}));
     }
     if !["", "none"].contains(&call.text("rollback")) {
         return Err(ApiError::invalid(format!(

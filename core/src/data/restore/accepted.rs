@@ -91,7 +91,7 @@ fn earlier(backup: &State, saved: &Service) -> Option<ServiceSpec> {
     let mut spec = spec.filter(|spec| is_usable(backup, spec))?.clone();
     (spec.mode, spec.autoscale) = (saved.spec.mode, saved.spec.autoscale);
     spec.task.renew_credentials(&saved.spec.task);
-    spec.renew_certificates(&saved.spec);
+    spec.renew_port_secrets(&saved.spec);
     spec.keep_marks(&saved.spec);
     Some(spec)
 }

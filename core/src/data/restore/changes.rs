@@ -1,6 +1,7 @@
 //! Says what a restore changes. The lines come from the two states, so they cannot promise more than `apply` does.
 
 use crate::model::Service;
+use crate::rules::guards::with_warning;
 use crate::state::State;
 
 /// One line for each object that differs, sorted. No line contains a secret.
@@ -31,7 +32,10 @@ pub(super) fn between(before: &State, after: &State) -> Vec<String> {
         }
     }
     let services = after.services().filter(|it| it.spec.one_off.is_none());
-    lines.extend(services.filter_map(|new| service(before.service(&new.id), new)));
+    lines.extend(services.filter_map(|new| {
+        let line = service(before.service(&new.id), new)?;
+        Some(with_warning(&line, crate::guards::lost(before, &new.spec)))
+    }));
     for volume in after.volumes() {
         if before.volume(&volume.name).is_none() {
             let (name, host) = (&volume.name, &volume.hostname);

@@ -217,10 +217,7 @@ fn with_versions(saved: &ServiceSpec, versions: &Versions) -> ServiceSpec {
     for (_, file) in containers.flat_map(ContainerSpec::files_mut) {
         renew(&mut file.id);
     }
-    let ports = spec.ports.iter_mut();
-    for tls in ports.filter_map(|port| port.options.tls.as_mut()) {
-        renew(&mut tls.secret_id);
-    }
+    spec.port_secrets_mut().for_each(|(_, id)| renew(id));
     spec
 }
 

@@ -131,6 +131,18 @@ fn changed_objects_return_and_other_services_keep_their_tasks() {
 }
 
 #[test]
+fn the_plan_names_a_guard_that_ends() {
+    let mut world = world();
+    let backup = world.state.clone();
+    world.update(2, |web| {
+        let route = &mut web.ports[0].options.route;
+        crate::model::RouteOption::ALLOW.set(route, "::1").unwrap();
+    });
+    let line = "update service web (no task is replaced); warning: port 80 of service web loses its guard allow";
+    check(&mut world, &backup, &[line]);
+}
+
+#[test]
 fn a_secret_that_was_created_again_replaces_no_task() {
     let mut world = world();
     let backup = world.state.clone();

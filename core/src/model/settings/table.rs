@@ -393,6 +393,7 @@ words! {
         1 => RoundRobin "round-robin": "Each task in strict rotation",
         2 => LeastConn "least-conn": "Of two random tasks, the task with fewer connections",
         3 => SourceHash "source-hash": "The same task for the same client address, on every node",
+        4 => Cookie "cookie": "The same task for the same browser, by a cookie; needs HTTPS or a route",
     }
 
     /// What the name of a service resolves to.

@@ -38,9 +38,13 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
     causes.into_iter().map(finding).collect()
 }
 
-/// Containers whose ports are published on a loopback address, but answer other clients.
+/// Containers whose ports are private or guarded, but answer other clients.
 pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
     let name = &service.spec.name;
+    let how = match service.spec.ports.iter().any(|it| it.options.is_guarded()) {
+        true => "with a guard",
+        false => "on a loopback address",
+    };
     let own = || state.tasks_of(&service.id);
     let up = || {
         state
@@ -62,17 +66,27 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
             continue;
         }
         let found = format!(
-            "{} on {} is published on a loopback address, but other clients reach it at {open}",
+            "{} on {} is published {how}, but other clients reach it at {open}",
             task.container_name(),
             host.hostname
         );
         let replace = format!("replace its tasks: swarmlet service update --force {name}");
         let remedy = match host.runtime {
+            RuntimeKind::Docker if service.is_outdated(task) => format!(
+                "complete or promote its update: swarmlet service inspect --pretty {name} shows what it waits for"
+            ),
             RuntimeKind::Docker if is_upgraded => replace,
             RuntimeKind::Docker => format!("upgrade all nodes, then {replace}"),
             _ => "close the task ports to other clients with a firewall".to_owned(),
         };
         findings.push(Warning.of("private", found, &remedy));
+    }
+    for warning in crate::guards::bypasses(&service.spec) {
+        findings.extend(
+            warning
+                .rsplit_once(": ")
+                .map(|(found, remedy)| Warning.of("private", found.to_owned(), remedy)),
+        );
     }
     let without_relay = up().filter(|node| node.description.relay_port == 0);
     let hosts: Vec<&str> = without_relay
@@ -80,7 +94,7 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
         .collect();
     if up().count() > 1 && !hosts.is_empty() && own().any(|it| it.is_live() && it.private_ports) {
         let found = format!(
-            "the ports of service {name} on a loopback address do not work between {} and other hosts",
+            "the ports of service {name} {how} do not work between {} and other hosts",
             hosts.join(", ")
         );
         let remedy =

@@ -55,6 +55,7 @@ use crate::model::{
 use crate::random::Random;
 use crate::rerun::needs_another_run;
 use crate::rules;
+use crate::rules::guards::with_warning;
 use crate::state::State;
 use crate::verdict::{self, Aim, Goal, Report, Verdict};
 
@@ -345,10 +346,13 @@ fn proceed(state: &State, deployment: &Deployment, now: Timestamp) -> Vec<Comman
         now,
     )
     .unwrap_or_default();
+    let lost = rolls_back
+        .then(|| rollback::lost_guard(state, &deployment.stack))
+        .flatten();
     vec![Command::EndDeployment(Box::new(DeploymentEnd {
         id: deployment.id.clone(),
         failure: failure.map(|failure| Failure {
-            reason: cut(outage + &failure.reason, MAX_REASON_BYTES),
+            reason: with_warning(&cut(outage + &failure.reason, MAX_REASON_BYTES), lost),
             ..failure
         }),
         rolls_back,

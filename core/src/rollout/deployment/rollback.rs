@@ -6,7 +6,7 @@
 //! |---|---|
 //! | jobs and migrations | any change would run them again. One that has yet to start, or to be tried again, is removed. |
 //! | volumes, their marks for backups, and networks | a rollback loses no data |
-//! | registry credentials and certificates | the earlier ones may have expired |
+//! | registry credentials, certificates and the passwords of guards | the earlier ones may have expired or leaked |
 //! | the number of tasks that autoscaling chose | the load has not changed |
 //! | whether a user has paused a job | an incident often begins with that |
 
@@ -42,6 +42,12 @@ pub enum NoRollback {
          history {0}` with --to"
     )]
     NothingElse(String),
+    /// Skipping that change could return to a deployment without the guard.
+    #[error(
+        "stack {0} differs from deployment {1} only in the passwords of a guard, which a rollback keeps: correct the \
+         secret's file and deploy, or choose a deployment of `swarmlet stack history {0}` with --to"
+    )]
+    OnlyPasswords(String, u32),
     /// The number is wrong, or too old.
     #[error(
         "stack {0} has no deployment {1}: `swarmlet stack history {0}` lists those that are kept"
@@ -100,9 +106,27 @@ pub fn target<'a>(
             && one.files == latest.files
             && one.others.len() == latest.others.len()
     };
-    let mut earlier = history.into_iter();
-    let found = earlier.rfind(|one| !is_repeated(one) && differs(state, one));
-    found.ok_or(NoRollback::NothingElse(name))
+    for one in history.into_iter().rev().filter(|one| !is_repeated(one)) {
+        if differs(state, one) {
+            return Ok(one);
+        }
+        let mut secrets = one.services.iter().flat_map(ServiceSpec::password_secrets);
+        if latest.restores.is_none()
+            && secrets.any(|(_, id)| {
+                id.and_then(|id| state.file(id))
+                    .is_none_or(|it| it.replaced)
+            })
+        {
+            return Err(NoRollback::OnlyPasswords(name, one.number));
+        }
+    }
+    Err(NoRollback::NothingElse(name))
+}
+
+/// The first guard that a rollback of the stack would end.
+pub(super) fn lost_guard(state: &State, stack: &str) -> Option<String> {
+    let mut specs = target(state, stack, None).ok()?.services.iter();
+    specs.find_map(|spec| crate::guards::lost(state, spec))
 }
 
 fn differs(state: &State, target: &Deployment) -> bool {
@@ -199,7 +223,7 @@ fn restored(state: &State, earlier: &ServiceSpec) -> ServiceSpec {
         keep_autoscaling(&service.spec, &mut spec);
         keep_pause(&service.spec, &mut spec);
         spec.task.renew_credentials(&service.spec.task);
-        spec.renew_certificates(&service.spec);
+        spec.renew_port_secrets(&service.spec);
         spec.keep_marks(&service.spec);
         continue_service(state, service, &mut spec);
     }
@@ -253,7 +277,8 @@ fn is_restored(state: &State, target: &Deployment, id: &FileId) -> bool {
     let Some(current) = state.file_named(file.kind, &file.spec.name) else {
         return true;
     };
-    let mut ports = state.services().flat_map(|service| service.spec.tls());
-    is_of(&current.spec.labels, &target.stack)
-        && !ports.any(|tls| tls.secret_id.as_ref() == Some(&current.id))
+    let mut ports = state
+        .services()
+        .flat_map(|service| service.spec.port_secrets());
+    is_of(&current.spec.labels, &target.stack) && !ports.any(|(_, id)| id == Some(&current.id))
 }

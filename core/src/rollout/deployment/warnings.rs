@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::edit::{Direction, undone_by};
+use crate::guards;
 use crate::model::{ContainerSpec, MountKind, ServiceSpec, StackChange};
 use crate::redirects;
 use crate::state::State;
@@ -41,6 +42,7 @@ pub fn warnings(
     }
     warnings.extend(ended_backups(direction, running, wanted));
     warnings.extend(redirects::of_stack(running, wanted));
+    warnings.extend(guards::of_stack(wanted));
     warnings
 }
 

@@ -114,7 +114,7 @@ pub(super) fn port(port: &PortSpec) -> String {
         number => format!("{number}:"),
     };
     let (route, routed) = (port.options.route.as_ref(), port.options.route_text());
-    let strips = route.is_some_and(|it| it.strip_path);
+    let options = route.map(|it| it.option_texts().join(","));
     with_options(
         format!("{published}{}/{}{routed}", port.target, port.protocol),
         [
@@ -125,8 +125,7 @@ pub(super) fn port(port: &PortSpec) -> String {
             named("tls", tls.and_then(|tls| joined(&tls.names))),
             named("tls-secret", tls.and_then(|tls| tls.secret.as_ref())),
             tls.filter(|tls| tls.raw).map(|_| "raw".to_owned()),
-            strips.then(|| "strip-path".to_owned()),
-            named("trust-proxy", route.and_then(|it| joined(&it.trust_proxy))),
+            options.filter(|text| !text.is_empty()),
             named("forward", port.options.forward.chosen()),
         ],
     )

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 
 use crate::model::{
-    ContainerSpec, FileReference, HealthTest, ImageReference, PortSpec, Probe, ServiceMode,
-    ServiceSpec, Setting, Strategy,
+    ContainerSpec, FileReference, HealthTest, ImageReference, PortSpec, Probe, RouteOption,
+    ServiceMode, ServiceSpec, Setting, Strategy,
 };
 
 /// A setting, or an entry of a list.
@@ -56,8 +56,6 @@ const OTHERS: &[Listing] = &[
     ("publish", "ports[].x-tls", |s, _| ports(s, ",tls", |port| port.options.tls.as_ref().map(|tls| (&tls.names, tls.raw, &tls.secret)))),
     ("publish", "ports[].x-proxy-protocol", |s, _| ports(s, ",proxy-protocol", |port| port.proxy_protocol)),
     ("publish", "ports[].x-accept-proxy", |s, _| ports(s, ",accept-proxy", |port| Some(&port.options.accept_proxy).filter(|list| !list.is_empty()))),
-    ("publish", "ports[].x-strip-path", |s, _| ports(s, ",strip-path", |port| port.options.route.as_ref().map(|it| it.strip_path).filter(|strips| *strips))),
-    ("publish", "ports[].x-trust-proxy", |s, _| ports(s, ",trust-proxy", |port| port.options.route.as_ref().map(|it| &it.trust_proxy).filter(|list| !list.is_empty()))),
     ("publish", "ports[].x-forward", |s, _| ports(s, ",forward", |port| port.options.forward.chosen())),
     ("network", "networks", |s, _| named(s.task.networks.iter().map(|one| (&one.network, &one.aliases)))),
     ("mount", "volumes", |_, c| named(c.mounts.iter().map(|one| (&one.target, one)))),
@@ -115,6 +113,15 @@ pub(super) fn parts(spec: &ServiceSpec) -> BTreeMap<String, Part> {
         if let Some(value) = given.filter(|value| Some(value) != (setting.row.default)().as_ref()) {
             let (key, value) = (setting.compose_key(), Content::Shown(value.to_string()));
             parts.insert(setting.flag(), Part { key, value });
+        }
+    }
+    for row in RouteOption::ALL {
+        let values = |port: &PortSpec| {
+            Some(row.values(port.options.route.as_ref()?)).filter(|values| !values.is_empty())
+        };
+        for (entry, value) in ports(spec, &format!(",{}", row.key), values) {
+            let key = format!("ports[].{}", row.compose_key);
+            parts.insert(format!("publish {entry}"), Part { key, value });
         }
     }
     if let Some(container) = spec.task.container() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::answers::{self, Division, Doubt};
 use super::evidence::{self, Fault, Finding};
-use super::{Case, MAX_RESTARTS, Next};
+use super::{Case, MAX_RESTARTS, Next, is_sticky};
 use crate::model::{Answers, ReleaseCounts, ReleasePhase, Served};
 
 /// How much longer the bake time lasts while the new version is in doubt. Most long polls end within this time.
@@ -94,13 +94,13 @@ impl Case<'_> {
     /// Whether this is a canary whose old version is clearly the worse one.
     pub(super) fn is_cure(&self) -> bool {
         let is_sound = self.is_informed && self.release.new_restarts == 0;
-        let is_better = !self.release.is_blue_green() && answers::is_cure(&self.counts);
+        let is_better = !self.release.is_blue_green() && answers::is_cure(&self.judged);
         is_sound && is_better && self.doubts().is_empty()
     }
 
     /// Whether only a doubt holds back the promotion.
     pub(super) fn is_in_overtime(&self) -> bool {
-        let new = self.counts.new.answers();
+        let new = self.judged.new.answers();
         let is_awaited = new.answered() == 0 && new.pending > 0;
         self.has_baked(Duration::ZERO)
             && !self.has_baked(OVERTIME)
@@ -137,15 +137,18 @@ impl Case<'_> {
     }
 
     fn errors_or_slowness(&self) -> Option<Finding> {
-        let (new, old) = (&self.counts.new, &self.reference());
+        let (new, old) = (&self.judged.new, &self.reference());
         let is_over = self.has_baked(Duration::ZERO);
-        let glaring = evidence::suspicions(new, old).find(|found| is_over && found.is_glaring());
+        // With sticky sessions, all clients may have drawn the new version.
+        let is_fair = old.requests > 0 || is_sticky(self.service);
+        let glaring =
+            evidence::suspicions(new, old).find(|found| is_over && is_fair && found.is_glaring());
         evidence::judge(new, old).or(glaring)
     }
 
     /// The doubts about the answers of a version that bakes.
     fn doubts(&self) -> Vec<Doubt> {
-        let (mut new, old) = (self.spanned(self.counts.new.answers()), self.reference());
+        let (mut new, old) = (self.spanned(self.judged.new.answers()), self.reference());
         // An open request may still become a slow answer, which the warm-up excuses.
         if !self.is_warm() {
             new.waiting = 0;
@@ -180,7 +183,7 @@ impl Case<'_> {
     /// The short turns of blue-green miss long polls. Those that the old tasks have ended after the switch were open
     /// before it, so they count as waiting, and waiting requests count as slow.
     fn reference(&self) -> Served {
-        let (before, mut old) = (&self.release.before, self.counts.old.clone());
+        let (before, mut old) = (&self.release.before, self.judged.old.clone());
         if !self.release.is_blue_green() {
             return old;
         }

@@ -7,7 +7,7 @@
 //! known share; the simulations check it for the observed share, which is used here.
 //!
 //! Balancers choose the version at random for each request. The errors of one client that retries, or of an outage that
-//! hits both versions, are therefore divided like the requests, and prove nothing.
+//! hits both versions, are therefore divided like the requests, and prove nothing. For sticky sessions, see `cohorts.rs`.
 
 use std::fmt;
 
@@ -105,10 +105,7 @@ impl Finding {
     /// Whether the new version fails so often that it must not be promoted, although it had too few requests for
     /// certainty.
     pub(super) fn is_glaring(&self) -> bool {
-        self.fault == Fault::Errors
-            && self.new.bad >= 2
-            && self.new.rate() >= 0.5
-            && self.old.all > 0
+        self.fault == Fault::Errors && self.new.bad >= 2 && self.new.rate() >= 0.5
     }
 }
 

@@ -15,7 +15,7 @@
 //! | the choice of a version for each request, and the counts | `lb/src/port/split.rs` |
 //! | requests that are still open | `lb/src/port/watch.rs` |
 //! | phases | this file, `comparison.rs` |
-//! | whether counts prove anything | `evidence.rs` for errors and slowness, `answers.rs` for silence and 4xx |
+//! | whether counts prove anything | `evidence.rs` for errors and slowness, `answers.rs` for silence and 4xx, `cohorts.rs` for sticky sessions |
 //!
 //! Each balancer counts from the start of a *round*, which lasts as long as the shares stay the same. Nodes report these
 //! totals, so a lost or repeated report does no harm. The leader judges their sum, and records it in the state from time
@@ -46,6 +46,7 @@
 //! | `service promote` is repeated | nothing changes |
 
 mod answers;
+mod cohorts;
 mod comparison;
 pub mod evidence;
 mod message;
@@ -59,13 +60,14 @@ use std::time::Duration;
 use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
-    Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Service, ServiceId, Timestamp,
-    UpdateState, UpdateStatus, Version,
+    LbPolicy, Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Service, ServiceId,
+    Timestamp, UpdateState, UpdateStatus, Version,
 };
 use crate::orchestrator::side_by_side::ready_slots;
 use crate::rules;
 use crate::state::State;
 
+pub use cohorts::Cohort;
 use message::Remark;
 pub use message::unseen_statuses;
 pub(crate) use message::warning;
@@ -90,6 +92,8 @@ pub struct Counted {
     pub round: Version,
     /// The totals since the round began.
     pub counts: ReleaseCounts,
+    /// The worst cohorts among them, in a canary with sticky sessions.
+    pub cohorts: Vec<Cohort>,
 }
 
 /// The last reports of all nodes. Only the leader has them.
@@ -166,6 +170,8 @@ struct Case<'a> {
     status: &'a UpdateStatus,
     release: &'a Release,
     counts: ReleaseCounts,
+    /// The part of `counts` that decides.
+    judged: ReleaseCounts,
     /// Whether every node could have reported.
     is_informed: bool,
     now: Timestamp,
@@ -176,26 +182,39 @@ impl<'a> Case<'a> {
         let release = service.undecided_release()?;
         let status = service.update_status.as_ref()?;
         let mut counts = ReleaseCounts::default();
-        for one in &heard.counted {
-            if one.service == service.id && one.round == release.round {
-                counts.add(&one.counts);
-            }
-        }
+        let reports = || {
+            heard
+                .counted
+                .iter()
+                .filter(|one| one.service == service.id && one.round == release.round)
+        };
+        reports().for_each(|one| counts.add(&one.counts));
         for served in [&mut counts.new, &mut counts.old] {
             // An older manager would drop them from the state.
             served.answers = rules::is_in_force(state, 3).then(|| served.answers());
         }
         let is_informed = heard.leader_for >= REPORTS_ARRIVE;
         let total = |of: &ReleaseCounts| of.new.requests.saturating_add(of.old.requests);
+        let is_baked = is_informed
+            && now.since(release.since.max(status.started_at)) >= service.spec.release.bake();
+        let judged =
+            cohorts::without_worst(&counts, reports().flat_map(|one| &one.cohorts), is_baked);
         if !is_informed && total(&counts) < total(&release.counts) {
             counts.clone_from(&release.counts);
         }
+        // The recorded counts have no cohorts.
+        let judged = if is_sticky(service) {
+            judged
+        } else {
+            counts.clone()
+        };
         (status.is_active() && !service.waiting).then_some(Self {
             state,
             service,
             status,
             release,
             counts,
+            judged,
             is_informed,
             now,
         })
@@ -385,6 +404,12 @@ impl<'a> Case<'a> {
             },
         }
     }
+}
+
+/// Whether cookies keep the clients of a canary on their versions.
+fn is_sticky(service: &Service) -> bool {
+    service.spec.lb.policy() == LbPolicy::Cookie
+        && service.release().is_some_and(|it| !it.is_blue_green())
 }
 
 /// The next phase, if it begins now, or why the release has failed.

@@ -1,4 +1,5 @@
 mod answers;
+mod cohorts;
 
 use super::*;
 use crate::endpoints::{self, EndpointState};
@@ -116,6 +117,7 @@ impl Rig {
             ..Served::default()
         };
         self.heard.counted = vec![Counted {
+            cohorts: Vec::new(),
             service: service_id(1),
             round: self.service().release().unwrap().round,
             counts: ReleaseCounts {

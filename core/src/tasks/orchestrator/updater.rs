@@ -42,6 +42,7 @@ use crate::model::{
 };
 use crate::operations;
 use crate::restart_policy::is_over;
+use crate::rules::guards::{warning_in, with_warning};
 use crate::scheduler;
 use crate::state::State;
 
@@ -444,7 +445,8 @@ impl Update<'_> {
         if self.is_complete() {
             return Some(match status.state {
                 UpdateState::RollbackStarted => {
-                    self.end(UpdateState::RollbackCompleted, "rollback completed")
+                    let message = with_warning("rollback completed", warning_in(&status.message));
+                    self.end(UpdateState::RollbackCompleted, &message)
                 }
                 _ => self.end(UpdateState::Completed, "update completed"),
             });

@@ -1,12 +1,12 @@
 //! The part of the routing table for ports with TLS.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ListenAddress, Listener};
-use crate::model::{Content, PortTls, Service, StoredFile};
+use crate::model::{Content, FileId, PortTls, Service, StoredFile};
 use crate::state::State;
 
-/// Certificates and redirects.
+/// Certificates, passwords and redirects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Https {
     /// At most one for each published name.
@@ -15,6 +15,17 @@ pub struct Https {
     pub challenges: Vec<ServerCertificate>,
     /// Present if browsers are sent from port 80 to port 443.
     pub redirect: Option<Redirect>,
+    /// One for each version of a secret that a listener names in `basic-auth`.
+    pub passwords: Vec<Passwords>,
+}
+
+/// A secret of `basic-auth`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Passwords {
+    /// Its version.
+    pub id: FileId,
+    /// See [`guards::passwords`](crate::guards::passwords).
+    pub content: Content,
 }
 
 /// A certificate, and the names for which balancers serve it.
@@ -47,6 +58,7 @@ pub(super) fn derive(state: &State, listeners: &[Listener]) -> Https {
         certificates: certificates(state, listeners),
         challenges: challenges.collect(),
         redirect: redirect(state, listeners),
+        passwords: passwords(state, listeners),
     }
 }
 
@@ -64,6 +76,18 @@ pub(super) fn share_proxies(listeners: &mut [Listener]) {
             listener.options.accept_proxy.clone_from(&all);
         }
     }
+}
+
+fn passwords(state: &State, listeners: &[Listener]) -> Vec<Passwords> {
+    let routes = listeners.iter().flat_map(|one| &one.options.route);
+    let ids: BTreeSet<&FileId> = routes.flat_map(|route| &route.basic_auth_id).collect();
+    let files = ids.into_iter().filter_map(|id| state.file(id));
+    files
+        .map(|file| Passwords {
+            id: file.id.clone(),
+            content: file.spec.content.clone(),
+        })
+        .collect()
 }
 
 fn certificates(state: &State, listeners: &[Listener]) -> Vec<ServerCertificate> {

@@ -33,7 +33,7 @@ use crate::model::{
 use crate::state::State;
 
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
-pub use https::{Https, Redirect, ServerCertificate};
+pub use https::{Https, Passwords, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
 pub use served::{Served, served};
 pub use split::Split;

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::guards;
 use crate::model::{Conflict, PortSpec, Service};
 
 /// An ingress port of the routing table, with its owner.
@@ -25,7 +26,13 @@ pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>
         for port in service.settled_ports() {
             let mut current = service.spec.ports.iter();
             let current = current.find(|it| it.is_among(std::slice::from_ref(port)));
-            let rest = rest_of(current.unwrap_or(port), &all);
+            let port = match current {
+                Some(current) => Cow::Borrowed(current),
+                None => {
+                    guards::inherit(port, &service.spec).map_or(Cow::Borrowed(port), Cow::Owned)
+                }
+            };
+            let rest = rest_of(port, &all);
             all.extend(rest.map(|rest| (service, rest)));
         }
     }
@@ -43,8 +50,7 @@ pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>
 }
 
 /// A port without the names that others have taken; `None` if nothing is left.
-fn rest_of<'a>(port: &'a PortSpec, taken: &[Served<'_>]) -> Option<Cow<'a, PortSpec>> {
-    let mut rest = Cow::Borrowed(port);
+fn rest_of<'a>(mut rest: Cow<'a, PortSpec>, taken: &[Served<'_>]) -> Option<Cow<'a, PortSpec>> {
     while let Some(conflict) = taken.iter().find_map(|(_, other)| other.conflict(&rest)) {
         let (Conflict::Name(name) | Conflict::Route(name, _) | Conflict::Certificate(name)) =
             conflict

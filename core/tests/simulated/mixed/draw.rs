@@ -162,11 +162,12 @@ impl Draw {
         self.repairs.push(format!("move data {node} 2s"));
     }
 
-    /// Gives the API a part of the site, or all of it.
+    /// Gives the API a part of the site, or all of it, and may add or remove a guard.
     fn reroute(&mut self) {
         let (web, api) = self.pick(&[("/", "/api"), ("/old", "/")]);
-        self.say(&format!("file web route={web}"));
-        self.say(&format!("file api route={api}"));
+        let guard = self.pick(&["", " allow=10.0.0.0/8"]);
+        self.say(&format!("file web route={web}{guard}"));
+        self.say(&format!("file api route={api}{guard}"));
         self.deploy(50);
     }
 

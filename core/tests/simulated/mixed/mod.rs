@@ -132,6 +132,18 @@ fn a_route_stays_until_an_heir_that_waited_for_the_owners_step_is_ready() {
     assert_eq!(play(scenario, Trace::Off).breaches, []);
 }
 
+#[test]
+fn a_layer_4_port_that_gets_a_guard_keeps_its_requests_until_a_new_route_is_ready() {
+    let scenario = "
+        cluster 3
+        file web port=80:80 step=exit=2s
+        file api
+        deploy app:2
+        file web allow=10.0.0.0/8
+        file api route=/api";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }

@@ -25,6 +25,7 @@ pub(super) fn request(simulation: &mut Simulation) {
             counts.add(&earlier.counts);
         }
         simulation.counted.push(Counted {
+            cohorts: Vec::new(),
             service,
             round,
             counts,

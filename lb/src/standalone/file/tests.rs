@@ -290,7 +290,10 @@ fn every_key_says_what_it_may_be() {
             endpoint,
         ),
         ("[[listeners]]\ntls.", "names certificate raw"),
-        ("[[listeners]]\nroute.", "hosts path strip_path trust_proxy"),
+        (
+            "[[listeners]]\nroute.",
+            "hosts path strip_path trust_proxy cookie response_timeout_ms",
+        ),
         ("access_log.", "path format"),
     ] {
         for key in keys.split_whitespace() {

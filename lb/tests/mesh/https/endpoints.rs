@@ -64,8 +64,14 @@ async fn only_a_safe_request_is_repeated_after_a_stale_connection() {
     assert_eq!(first, second);
     answer(&mut far, &mut near).await;
 
-    send(&mut near, &GET.replace("GET", "POST")).await;
-    head(&mut far).await;
+    // That endpoint is no longer trusted to keep connections open.
+    let mut site = Site::start().await;
+    let (mut near, mut far, _) = site.begin(GET).await;
+    for request in [GET, &GET.replace("GET", "POST")] {
+        answer(&mut far, &mut near).await;
+        send(&mut near, request).await;
+        head(&mut far).await;
+    }
     drop(far);
     assert_has(&body(&mut near).await, "502");
 }

@@ -10,7 +10,7 @@ use super::*;
 use crate::support::until;
 
 /// A listener without TLS. `written` is `NAME/PATH`; both parts can be empty.
-fn plain(port: u16, written: &str, address: SocketAddr) -> Listener {
+pub(super) fn plain(port: u16, written: &str, address: SocketAddr) -> Listener {
     let (name, path) = written.split_at(written.find('/').unwrap_or(written.len()));
     Listener {
         route: Some(Route {

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use swarmlet_core::endpoints::{Https, ListenAddress, Redirect, ServerCertificate};
+use swarmlet_core::endpoints::{Https, ListenAddress, Passwords, Redirect, ServerCertificate};
 use swarmlet_core::model::{
-    AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, Content, IssuedCertificate,
-    PortOptions, PortRoute, PortTls, Protocol, Timestamp,
+    AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, Content, FileId,
+    IssuedCertificate, PortOptions, PortRoute, PortTls, Protocol, Timestamp,
 };
 
 use super::file::file_id;
@@ -22,14 +22,24 @@ pub(super) fn stored() -> BoxedStrategy<Stored> {
 }
 
 pub(super) fn options() -> BoxedStrategy<PortOptions> {
-    let route = (vec(text(), 0..3), text(), any::<bool>(), networks()).prop_map(
-        |(hosts, path, strip_path, trust_proxy)| PortRoute {
+    let route = (
+        vec(text(), 0..3),
+        text(),
+        any::<bool>(),
+        networks(),
+        option::of((text(), any::<u128>())),
+    )
+        .prop_map(|(hosts, path, strip_path, trust_proxy, secret)| PortRoute {
+            basic_auth_id: secret.as_ref().map(|it| FileId::from_random(it.1)),
+            options: secret
+                .into_iter()
+                .map(|it| ("basic-auth".to_owned(), it.0))
+                .collect(),
             hosts,
             path,
             strip_path,
             trust_proxy,
-        },
-    );
+        });
     (
         networks(),
         tls(),
@@ -132,8 +142,18 @@ pub(super) fn table() -> BoxedStrategy<Https> {
         let [listen, to] = ports.map(|port| ListenAddress { port, protocol, ip });
         Redirect { listen, to }
     });
-    (served(), served(), option::of(redirect))
-        .prop_map(|(certificates, challenges, redirect)| Https {
+    let passwords = (any::<u128>(), content()).prop_map(|(id, content)| Passwords {
+        id: FileId::from_random(id),
+        content,
+    });
+    (
+        served(),
+        served(),
+        option::of(redirect),
+        vec(passwords, 0..2),
+    )
+        .prop_map(|(certificates, challenges, redirect, passwords)| Https {
+            passwords,
             certificates,
             challenges,
             redirect,

@@ -113,6 +113,7 @@ fn lb_policy() -> impl Strategy<Value = LbPolicy> {
         LbPolicy::RoundRobin,
         LbPolicy::LeastConn,
         LbPolicy::SourceHash,
+        LbPolicy::Cookie,
     ])
 }
 

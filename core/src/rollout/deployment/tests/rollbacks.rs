@@ -1,6 +1,7 @@
 //! What a rollback returns to, and when it follows a failure.
 
 use super::*;
+use crate::model::RouteOption;
 
 #[test]
 fn a_failure_waits_for_the_other_services_unless_a_rollback_follows() {
@@ -228,4 +229,31 @@ fn a_stack_that_other_commands_made_can_be_returned_to() {
             (vec![format!("web {image}")], history)
         );
     }
+}
+
+#[test]
+fn no_rollback_ends_a_guard_in_silence_or_for_a_password() {
+    let mut shop = Shop::new();
+    shop.rolls_back = true;
+    shop.deploy(&[published("web", 80)]);
+    for (image, password) in [("broken", "ann:1"), ("v1", "ann:1"), ("v1", "ann:2")] {
+        let mut web = published("web", 80);
+        image.clone_into(&mut web.task.containers[0].image);
+        RouteOption::BASIC_AUTH
+            .set(&mut web.ports[0].options.route, "key")
+            .unwrap();
+        let changes = vec![shop.secret(password), shop.put(web)];
+        shop.start(changes, None).unwrap();
+        shop.run();
+    }
+    assert!(
+        shop.reason(2).ends_with("loses its guard basic-auth"),
+        "{}",
+        shop.reason(2)
+    );
+    let refusal = shop.roll_back(None).unwrap_err();
+    assert!(
+        refusal.contains("deployment 4 only in the passwords"),
+        "{refusal}"
+    );
 }

@@ -129,6 +129,7 @@ impl Balancer {
             served.answers = self.has_answers.then(|| served.answers());
         }
         self.reported = self.split.as_ref().map(|split| Counted {
+            cohorts: Vec::new(),
             service: split.service.clone(),
             round: split.round,
             counts,

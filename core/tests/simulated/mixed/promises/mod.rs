@@ -38,6 +38,7 @@ fn watches() -> Vec<Box<dyn Watch>> {
         Box::<order::StepsFirst>::default(),
         Box::<order::Gate>::default(),
         Box::<routes::RoutesWait>::default(),
+        Box::new(routes::GuardsHold),
         Box::<work::DueTimes>::default(),
         Box::<work::HoldsWait>::default(),
         Box::<work::WholeWork>::default(),

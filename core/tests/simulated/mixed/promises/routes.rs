@@ -1,6 +1,6 @@
 //! Promises about the routing table.
 
-use swarmlet_core::endpoints::{EndpointState, Listener};
+use swarmlet_core::endpoints::{EndpointState, Listener, served};
 use swarmlet_core::model::Task;
 
 use super::{Breach, Sight, Watch};
@@ -18,9 +18,11 @@ impl Watch for RoutesWait {
             return;
         }
         let is_known = |new: &Listener| {
-            self.before
-                .iter()
-                .any(|old| (&old.service, &old.options) == (&new.service, &new.options))
+            self.before.iter().any(|old| {
+                old.service == new.service
+                    && old.options.can_share() == new.options.can_share()
+                    && old.options.prefix() == new.options.prefix()
+            })
         };
         // If the file closes a route, it does not matter who refuses its requests.
         let is_asked = |new: &Listener| {
@@ -48,6 +50,27 @@ impl Watch for RoutesWait {
             }
         }
         self.before.clone_from(now);
+    }
+}
+
+/// A guarded port is never served without its guard, even while it moves.
+pub(super) struct GuardsHold;
+
+impl Watch for GuardsHold {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for (service, port) in served(sight.state.services()) {
+            let ports = &service.spec.ports;
+            if !port.options.is_guarded()
+                && ports
+                    .iter()
+                    .any(|it| it.published == port.published && it.options.is_guarded())
+            {
+                breaches.push(Breach::new(
+                    "a guard holds at once",
+                    format!("{} is served without its guard", service.spec.name),
+                ));
+            }
+        }
     }
 }
 

@@ -1,0 +1,220 @@
+//! The options of a route, one row each.
+//!
+//! A row gives the option of `--publish` with its help, the Compose key, the stored form, the wait for an upgrade, and the
+//! text in plans and lists. Only its effect is elsewhere: see `daemon/src/balancer/translate.rs`.
+
+use std::time::Duration;
+
+use super::cidr::Cidr;
+use super::route::PortRoute;
+use super::tls::PortTls;
+
+/// Balancers search the networks of a route for each request.
+const MAX_NETWORKS: usize = 1_000;
+
+/// An option of a port that reads HTTP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RouteOption {
+    /// The key in `--publish`.
+    pub key: &'static str,
+    /// The key in the long form of a port in a Compose file.
+    pub compose_key: &'static str,
+    /// What its value is.
+    pub kind: OptionKind,
+    /// The schema that introduced it.
+    pub schema: u32,
+    /// Its line in `service inspect --pretty`.
+    pub label: &'static str,
+    /// Its effect, for `--help`.
+    pub help: &'static str,
+}
+
+/// The value of a [`RouteOption`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OptionKind {
+    /// `true` or `false`.
+    Switch,
+    /// A network. The option may be repeated.
+    Networks,
+    /// A host name.
+    Name,
+    /// The name of a secret.
+    Secret,
+    /// Whole seconds or milliseconds: `30s`, `1500ms`.
+    Duration,
+}
+
+macro_rules! rows {
+    ($($name:ident: $key:literal, $kind:ident, $schema:literal, $label:literal, $help:literal;)+) => {
+        impl RouteOption {
+            $(#[doc = $help]
+            pub const $name: Self = Self {
+                key: $key,
+                compose_key: concat!("x-", $key),
+                kind: OptionKind::$kind,
+                schema: $schema,
+                label: $label,
+                help: $help,
+            };)+
+            /// All rows.
+            pub const ALL: &[Self] = &[$(Self::$name),+];
+        }
+    };
+}
+
+rows! {
+    STRIP_PATH: "strip-path", Switch, 2, "Strips path", "remove the prefix";
+    TRUST_PROXY: "trust-proxy", Networks, 2, "Trusts proxy", "keep X-Forwarded-For and -Proto from this network";
+    REDIRECT_TO: "redirect-to", Name, 3, "Redirects to", "redirect the port's other names to this one";
+    BASIC_AUTH: "basic-auth", Secret, 3, "Passwords", "ask for one of the secret's lines USER:PASSWORD";
+    ALLOW: "allow", Networks, 3, "Allows", "refuse clients from other networks";
+    RESPONSE_TIMEOUT: "response-timeout", Duration, 3, "Response timeout", "answer 504 if the response begins later";
+}
+
+impl RouteOption {
+    /// The options that keep clients out. `traffic/guards` has the design.
+    pub const GUARDS: [Self; 2] = [Self::BASIC_AUTH, Self::ALLOW];
+
+    /// The row with this key.
+    #[must_use]
+    pub fn named(key: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|row| row.key == key)
+    }
+
+    /// Its form and effect, for `--help`.
+    #[must_use]
+    pub fn usage(self) -> String {
+        let value = match self.kind {
+            OptionKind::Switch => "",
+            OptionKind::Networks => "=NETWORK, repeatable",
+            OptionKind::Name => "=NAME",
+            OptionKind::Secret => "=SECRET",
+            OptionKind::Duration => "=DURATION",
+        };
+        format!("{}{value} ({})", self.key, self.help)
+    }
+
+    /// Its values in a route, in normal form; none if it is not set.
+    #[must_use]
+    pub fn values(self, route: &PortRoute) -> Vec<String> {
+        // The options of schema 2 are stored in fields of their own.
+        match self {
+            Self::STRIP_PATH => Vec::from_iter(route.strip_path.then(|| "true".to_owned())),
+            Self::TRUST_PROXY => route.trust_proxy.iter().map(Cidr::to_string).collect(),
+            _ => {
+                let values = route.option(self).into_iter().flat_map(|it| it.split(','));
+                values.map(str::to_owned).collect()
+            }
+        }
+    }
+
+    /// Sets the option, or adds a network. A switch that is off does not make a port read HTTP.
+    ///
+    /// # Errors
+    /// The value is invalid, or the option has another one.
+    pub fn set(self, route: &mut Option<PortRoute>, text: &str) -> Result<(), String> {
+        let value = self.normal(text)?;
+        if self.kind == OptionKind::Switch && value == "false" {
+            return Ok(());
+        }
+        let route = route.get_or_insert_default();
+        match self {
+            Self::STRIP_PATH => route.strip_path = true,
+            Self::TRUST_PROXY => route.trust_proxy.extend(value.parse::<Cidr>()),
+            _ => {
+                let mut values = self.values(route);
+                if let Err(at) = values.binary_search(&value) {
+                    values.insert(at, value);
+                }
+                self.check_number(&values)?;
+                route.options.insert(self.key.to_owned(), values.join(","));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn validate(self, route: &PortRoute) -> Result<(), String> {
+        let values = self.values(route);
+        values.iter().try_for_each(|it| self.normal(it).map(drop))?;
+        self.check_number(&values)
+    }
+
+    fn check_number(self, values: &[String]) -> Result<(), String> {
+        let key = self.key;
+        match values {
+            [one, other, ..] if self.kind != OptionKind::Networks => Err(format!(
+                "{key} has two values, {one} and {other}: remove one"
+            )),
+            _ if values.len() > MAX_NETWORKS => Err(format!(
+                "{key} has too many networks: at most {MAX_NETWORKS}"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn normal(self, text: &str) -> Result<String, String> {
+        let key = self.key;
+        match self.kind {
+            OptionKind::Switch if ["true", "false"].contains(&text) => Ok(text.to_owned()),
+            OptionKind::Switch => Err(format!(
+                "invalid {key} value ({text}): must be either 'true' or 'false'"
+            )),
+            OptionKind::Networks => text
+                .parse::<Cidr>()
+                .map(|it| it.to_string())
+                .map_err(|error| format!("invalid {key} value: {error}")),
+            OptionKind::Name if text.is_empty() || text.contains(['*', '/', ':', ',']) => {
+                Err(format!(
+                    "invalid {key} value {text:?}: expected one host name, such as www.example.com"
+                ))
+            }
+            OptionKind::Name => Ok(PortTls::normal_name(text)),
+            // The text may be a password, so the error does not repeat it.
+            OptionKind::Secret if text.is_empty() || text.contains([':', ',']) => Err(format!(
+                "invalid {key} value: expected the name of a secret that has lines USER:PASSWORD"
+            )),
+            OptionKind::Secret => Ok(text.to_owned()),
+            OptionKind::Duration => match duration(text) {
+                Some(time) if time.subsec_millis() == 0 => Ok(format!("{}s", time.as_secs())),
+                Some(time) => Ok(format!("{}ms", time.as_millis())),
+                None => Err(format!(
+                    "invalid {key} value {text:?}: expected 1ms to 24h; for no limit, remove the option"
+                )),
+            },
+        }
+    }
+}
+
+impl PortRoute {
+    /// The stored value of an option of schema 3 or later.
+    #[must_use]
+    pub fn option(&self, row: RouteOption) -> Option<&str> {
+        self.options.get(row.key).map(String::as_str)
+    }
+
+    /// The same for a duration.
+    #[must_use]
+    pub fn duration(&self, row: RouteOption) -> Option<Duration> {
+        duration(self.option(row)?)
+    }
+
+    /// All options as `--publish` takes them.
+    #[must_use]
+    pub fn option_texts(&self) -> Vec<String> {
+        let texts = RouteOption::ALL.iter().flat_map(|row| {
+            row.values(self).into_iter().map(|value| match row.kind {
+                OptionKind::Switch => row.key.to_owned(),
+                _ => format!("{}={value}", row.key),
+            })
+        });
+        texts.collect()
+    }
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    let time = match text.strip_suffix("ms") {
+        Some(number) => Duration::from_millis(number.parse().ok()?),
+        None => Duration::from_secs(text.strip_suffix('s')?.parse().ok()?),
+    };
+    (!time.is_zero() && time.as_secs() <= 24 * 3_600).then_some(time)
+}

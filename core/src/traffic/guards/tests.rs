@@ -1,0 +1,270 @@
+use super::*;
+use crate::command::Command;
+use crate::model::{Content, FileId, FileKind, FileSpec, LbPolicy, NodeDescription};
+use crate::schema::{self, Asked, FEATURES};
+use crate::testing::{World, ingress, node, node_id, service_id, spec};
+use crate::{endpoints, private_ports};
+
+const ALLOWED: &str = "a.test/ allow=10.0.0.0/8";
+
+/// A service whose routes on port 80 are written as `NAME/PATH OPTION=VALUE…`.
+fn site(name: &str, routes: &[&str]) -> ServiceSpec {
+    let mut spec = spec(name, 1);
+    for written in routes {
+        let mut words = written.split(' ');
+        let (host, path) = words.next().unwrap().split_once('/').unwrap();
+        let mut port = ingress(80, 8080);
+        let route = port.options.route.get_or_insert_default();
+        (route.hosts, route.path) = (vec![host.to_owned()], format!("/{path}"));
+        for (key, value) in words.map(|word| word.split_once('=').unwrap()) {
+            RouteOption::named(key)
+                .unwrap()
+                .set(&mut port.options.route, value)
+                .unwrap();
+        }
+        spec.ports.push(port);
+    }
+    spec.normalize();
+    spec
+}
+
+fn running(routes: &[&str]) -> World {
+    let mut world = World::new(1);
+    put_secret(&mut world, 1, "ann:one");
+    world.create(1, site("web", routes));
+    world.settle();
+    world.run_all();
+    world
+}
+
+fn put_secret(world: &mut World, number: u128, text: &str) {
+    let spec = FileSpec {
+        name: "users".to_owned(),
+        content: Content(text.into()),
+        ..FileSpec::default()
+    };
+    world.ok(Command::CreateFile {
+        id: FileId::from_random(number),
+        kind: FileKind::Secret,
+        spec,
+        replace: true,
+    });
+}
+
+fn roll_back(world: &mut World) -> String {
+    let id = service_id(1);
+    let expected = world.state.service(&id).unwrap().version;
+    world.ok(Command::RollbackService {
+        id: id.clone(),
+        expected,
+        message: "failed".to_owned(),
+    });
+    world
+        .state
+        .service(&id)
+        .unwrap()
+        .update_status
+        .clone()
+        .unwrap()
+        .message
+}
+
+#[test]
+fn a_guard_closes_the_task_ports_unless_another_port_has_the_target() {
+    for (routes, expected) in [
+        (&[ALLOWED][..], true),
+        (&[ALLOWED, "b.test/"], false),
+        (&["a.test/ response-timeout=1s"], false),
+    ] {
+        let table = endpoints::derive(&running(routes).state);
+        assert_eq!(
+            table.listeners[0].endpoints[0].is_private, expected,
+            "{routes:?}"
+        );
+    }
+    let (state, mut spec) = (running(&["a.test/"]).state, site("web", &[ALLOWED]));
+    private_ports::replace_tasks(&state, state.service(&service_id(1)).unwrap(), &mut spec);
+    assert_eq!(spec.task.force_update, 1);
+}
+
+#[test]
+fn a_guard_replaces_the_tasks_that_a_failed_update_has_left() {
+    let (mut world, mut spec) = (running(&["a.test/"]), site("web", &[ALLOWED]));
+    world.update(1, |bad| {
+        bad.ports.clone_from(&spec.ports);
+        bad.task.containers[0].image = "bad".to_owned();
+    });
+    let service = world.state.service(&service_id(1)).unwrap();
+    crate::deployment::continue_service(&world.state, service, &mut spec);
+    assert_eq!(spec.task.force_update, 1);
+}
+
+#[test]
+fn a_guard_does_not_wait_for_the_handover_of_its_port() {
+    for former in [site("web", &["a.test/"]).ports, vec![ingress(80, 8080)]] {
+        let mut world = World::new(1);
+        world.create(
+            1,
+            ServiceSpec {
+                ports: former,
+                ..spec("web", 1)
+            },
+        );
+        world.settle();
+        world.run_all();
+        world.update(1, |spec| {
+            spec.ports = site("web", &[ALLOWED]).ports;
+            spec.ports[0].target = 9000;
+        });
+        let listeners = endpoints::derive(&world.state).listeners;
+        assert_eq!(
+            Vec::from_iter(listeners.iter().map(|it| it.options.is_guarded())),
+            [true]
+        );
+    }
+}
+
+#[test]
+fn a_rollback_keeps_the_current_passwords_and_names_a_lost_guard() {
+    let guarded = ["a.test/ basic-auth=users"];
+    let mut world = running(&guarded);
+    put_secret(&mut world, 2, "ann:two");
+    world.update(1, |spec| {
+        spec.ports = site("web", &guarded).ports;
+        spec.task.force_update += 1;
+    });
+    assert_eq!(roll_back(&mut world), "failed");
+    assert_eq!(
+        endpoints::derive(&world.state).https.passwords[0].content.0,
+        b"ann:two"
+    );
+    assert_eq!(
+        rules::file::user(&world.state, &FileId::from_random(2)),
+        Some("web")
+    );
+
+    let mut world = running(&["a.test/"]);
+    world.update(1, |spec| {
+        spec.ports = site("web", &guarded).ports;
+        spec.task.force_update += 1;
+    });
+    assert_eq!(
+        roll_back(&mut world),
+        "failed; warning: port 80 (a.test) of service web loses its guard basic-auth"
+    );
+    world.pass(std::time::Duration::from_secs(60));
+    world.settle();
+    let status = world
+        .state
+        .service(&service_id(1))
+        .unwrap()
+        .update_status
+        .clone();
+    assert!(
+        status
+            .unwrap()
+            .message
+            .starts_with("rollback completed; warning: port 80")
+    );
+}
+
+#[test]
+fn each_way_around_a_guard_gets_one_warning() {
+    let state = running(&[ALLOWED]).state;
+    for (name, routes, expected) in [
+        ("web", &[ALLOWED][..], None),
+        ("web", &[], None),
+        ("web", &["a.test/"], Some("loses its guard allow")),
+        ("web", &["b.test/"], Some("loses its guard allow")),
+        (
+            "web",
+            &["a.test/ basic-auth=users"],
+            Some("loses its guard allow"),
+        ),
+        (
+            "web",
+            &[ALLOWED, "b.test/"],
+            Some("leads to the same target"),
+        ),
+        ("api", &["a.test/api"], Some("but not its task ports")),
+        ("api", &["a.test/api allow=::1"], None),
+        ("api", &["b.test/api"], None),
+        ("renamed", &["a.test/"], Some("without its guard allow")),
+        ("renamed", &[ALLOWED], None),
+        (
+            "web",
+            &["a.test/ allow=::1 trust-proxy=::/0"],
+            Some("any client can pass"),
+        ),
+    ] {
+        let found = warnings(&state, &site(name, routes));
+        assert_eq!(found.len(), expected.iter().len(), "{routes:?}: {found:?}");
+        assert!(
+            expected.is_none_or(|part| found[0].contains(part)),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
+fn options_are_refused_where_they_cannot_work() {
+    let refusal = |spec: &ServiceSpec, edit: fn(&mut NodeDescription)| {
+        let mut world = running(&["a.test/"]);
+        let mut description = Box::new(node(1).description);
+        edit(&mut description);
+        world.ok(Command::DescribeNode {
+            id: node_id(1),
+            description,
+        });
+        match spec
+            .validate()
+            .and_then(|()| admit(&world.state, None, spec))
+        {
+            Ok(()) => schema::check(&world.state, FEATURES, Asked::Service(spec))
+                .unwrap_err()
+                .to_string(),
+            Err(error) => error.to_string(),
+        }
+    };
+    let guarded = site("web", &[ALLOWED]);
+    assert!(refusal(&guarded, |it| it.runtime = RuntimeKind::Process).contains("as processes"));
+    assert!(refusal(&guarded, |it| it.schema = 2).contains("`allow` of a port needs a newer"));
+    for (route, expected) in [
+        ("a.test/admin allow=::1", "guards whole names"),
+        ("b.test/ redirect-to=c.test", "not a name of this port"),
+        ("b.test/x redirect-to=b.test", "applies to whole names"),
+    ] {
+        assert!(
+            refusal(&site("api", &[route]), |_| {}).contains(expected),
+            "{route}"
+        );
+    }
+    let mut sticky = site("web", &["a.test/"]);
+    sticky.lb.policy = Some(LbPolicy::Cookie);
+    assert!(refusal(&sticky, |it| it.schema = 2).contains("cookie` needs a newer"));
+    sticky.ports = vec![ingress(80, 80)];
+    assert!(refusal(&sticky, |_| {}).contains("add path=/"));
+}
+
+#[test]
+fn passwords_are_read_as_editors_save_them() {
+    for (text, expected) in [
+        (
+            "\u{feff}# staff\r\nann:a:b c \r\n\r\nbö:é\rcy:$x",
+            Ok(vec!["ann:a:b c", "bö:é", "cy:$x"]),
+        ),
+        ("ann:a\nsecret", Err("line 2 lacks a user or a password")),
+        ("ann:", Err("line 1 lacks a user or a password")),
+        (
+            "ann:$apr1$x",
+            Err("line 1 has a hash instead of the password"),
+        ),
+        ("a\0:\0b\0", Err("it is not UTF-8")),
+        ("\n", Err("it has 0 users, not 1 to 1000")),
+    ] {
+        assert_eq!(
+            passwords(&Content(text.into())),
+            expected.map_err(str::to_owned)
+        );
+    }
+}

@@ -1,0 +1,64 @@
+//! Keeps a client on its endpoint. The client's cookie has all the state, so every balancer makes the same choice.
+
+use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
+
+use super::{Endpoint, Lease, Port};
+use crate::random::random;
+
+/// The content of a cookie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Affinity {
+    /// See [`alias`].
+    pub(crate) endpoint: u64,
+    pub(crate) visitor: Visitor,
+}
+
+/// What a canary needs to know about a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Visitor {
+    /// Drawn at random. Clients of one cohort are counted together, which bounds the memory and identifies no person.
+    pub(crate) cohort: u8,
+    /// The low bits of the round in which the client got its endpoint; zero outside of a split.
+    pub(crate) round: u16,
+}
+
+impl Affinity {
+    /// The affinity of a client that has presented `earlier`, and is sent to this endpoint.
+    pub(crate) fn to(endpoint: &Endpoint, earlier: Option<Self>) -> Self {
+        let kept = earlier.filter(|earlier| earlier.endpoint == endpoint.alias);
+        kept.unwrap_or_else(|| Self {
+            endpoint: endpoint.alias,
+            visitor: Visitor {
+                cohort: earlier.map_or_else(|| random() as u8, |it| it.visitor.cohort),
+                round: endpoint.membership().map_or(0, |it| it.round_bits()),
+            },
+        })
+    }
+}
+
+impl Port {
+    /// The client's endpoint, if a new client could get it too.
+    pub(crate) fn choose_by(&self, affinity: Affinity) -> Option<Lease> {
+        let choice = self.lock();
+        let mut all = choice.tracked.values();
+        let tracked = all.find(|one| one.endpoint.alias == affinity.endpoint)?;
+        let key = tracked.endpoint.key;
+        let has_share = choice.groups.iter().all(|groups| groups.has_share(key));
+        (has_share && choice.rotation.is_healthy(key)).then(|| {
+            Lease::new(
+                Arc::clone(&tracked.endpoint),
+                tracked.proxy_protocol,
+                Arc::clone(&self.counters),
+            )
+        })
+    }
+}
+
+/// The name of an endpoint in cookies. Clients keep it through upgrades, so it must never change.
+pub(super) fn alias(id: &str) -> u64 {
+    let digest = digest(&SHA256, id.as_bytes());
+    let first = digest.as_ref().first_chunk();
+    u64::from_be_bytes(*first.expect("a digest has 32 bytes"))
+}
