@@ -124,6 +124,15 @@ impl Image {
         Self::of_packages("databases", &[&SERVERS[..], &tools, &mariadb].concat())
     }
 
+    /// `node`: [`servers`](Self::servers) with Node.js.
+    ///
+    /// # Errors
+    ///
+    /// If one of the packages is not installed.
+    pub fn node() -> Result<Self> {
+        Self::of_packages("node", &[&SERVERS[..], &["nodejs"]].concat())
+    }
+
     fn of_packages(name: &str, packages: &[&str]) -> Result<Self> {
         let files = packages::files(packages)?;
         let postgresql = packages::postgresql(&files)?.display();

@@ -9,6 +9,7 @@
 mod cluster;
 mod images;
 
+mod applications;
 mod aws;
 mod cleanup;
 mod comparison;
