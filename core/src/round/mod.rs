@@ -178,6 +178,7 @@ impl Settled {
         let deadlines = [
             next_deadline(state, now),
             triggers::next_deadline(state, now),
+            scheduler::next_forgotten_failure(state, now),
         ];
         Self {
             version: state.version(),

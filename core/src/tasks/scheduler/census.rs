@@ -79,3 +79,11 @@ pub(crate) fn is_recent_failure(task: &Task, version: Version, now: Timestamp) -
         && task.spec_version == version
         && now.since(task.status.at) < FAULT_WINDOW
 }
+
+/// When the next failure stops being recent. Its task may then leave the history.
+pub(crate) fn next_forgotten_failure(state: &State, now: Timestamp) -> Option<Timestamp> {
+    let failed = state
+        .tasks()
+        .filter(|task| is_recent_failure(task, task.spec_version, now));
+    failed.map(|task| task.status.at.after(FAULT_WINDOW)).min()
+}

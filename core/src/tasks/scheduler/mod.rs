@@ -27,7 +27,7 @@ mod volumes;
 mod writers;
 
 pub(crate) use balance::moves;
-pub(crate) use census::{FAULTY, is_recent_failure};
+pub(crate) use census::{FAULTY, is_recent_failure, next_forgotten_failure};
 pub(crate) use displaced::{Displacement, displacement, is_displaced, is_evicted};
 pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub use filter::{Refusal, suits};

@@ -144,6 +144,19 @@ fn a_layer_4_port_that_gets_a_guard_keeps_its_requests_until_a_new_route_is_read
     assert_eq!(play(scenario, Trace::Off).breaches, []);
 }
 
+#[test]
+fn an_idle_leader_deletes_a_failure_that_is_no_longer_recent() {
+    let scenario = "
+        cluster 3
+        file db volume=data:/data
+        file web
+        deploy app:2 web:does=crash=1s
+        run 1s
+        file db on=n3
+        retry";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }
