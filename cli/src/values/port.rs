@@ -16,6 +16,12 @@ use super::proxy_protocol;
 /// # Errors
 /// A message that names the problem, the same as Docker's if it has one.
 pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
+    let port = either_form(text)?;
+    swarmlet_core::guards::check_written(&port.options)?;
+    Ok(port)
+}
+
+fn either_form(text: &str) -> Result<PortSpec, String> {
     let (first, options) = text.split_once(',').unwrap_or((text, ""));
     if first.contains('=') {
         return long(text);
@@ -306,6 +312,11 @@ mod tests {
             texts("response-timeout=1m30s,allow=::1,10.0.0.0/8,allow=::1,redirect-to=A.test.")
                 .unwrap(),
             "redirect-to=a.test allow=10.0.0.0/8 allow=::1/128 response-timeout=90s"
+        );
+        assert!(
+            port("5432:5432,allow=::1")
+                .unwrap_err()
+                .contains("only for HTTP")
         );
         for (options, expected) in [
             ("allow=", "invalid network"),

@@ -231,6 +231,9 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
         item.error("the port has no target: add target: PORT, the port in the container");
         return None;
     }
+    guards::check_written(&template.options)
+        .map_err(|error| item.error(error))
+        .ok()?;
     let ports = ranges(published, target, |published, target| PortSpec {
         published,
         target,

@@ -67,7 +67,7 @@ rows! {
     TRUST_PROXY: "trust-proxy", Networks, 2, "Trusts proxy", "keep X-Forwarded-For and -Proto from this network";
     REDIRECT_TO: "redirect-to", Name, 3, "Redirects to", "redirect the port's other names to this one";
     BASIC_AUTH: "basic-auth", Secret, 3, "Passwords", "ask for one of the secret's lines USER:PASSWORD";
-    ALLOW: "allow", Networks, 3, "Allows", "refuse clients from other networks";
+    ALLOW: "allow", Networks, 3, "Allows", "refuse HTTP requests from other networks";
     RESPONSE_TIMEOUT: "response-timeout", Duration, 3, "Response timeout", "answer 504 if the response begins later";
 }
 
@@ -97,7 +97,7 @@ impl RouteOption {
     /// Its values in a route, in normal form; none if it is not set.
     #[must_use]
     pub fn values(self, route: &PortRoute) -> Vec<String> {
-        // The options of schema 2 are stored in fields of their own.
+        // The options of schema 2 are stored in separate fields.
         match self {
             Self::STRIP_PATH => Vec::from_iter(route.strip_path.then(|| "true".to_owned())),
             Self::TRUST_PROXY => route.trust_proxy.iter().map(Cidr::to_string).collect(),

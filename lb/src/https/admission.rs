@@ -140,7 +140,7 @@ impl Arrival<'_> {
             if !credential(headers).is_some_and(|given| known.contains(&given)) {
                 return Err(Refusal::Unauthorized);
             }
-            // The application might log the password, or look for such a user of its own.
+            // The application might log the password, or refuse a user that it does not know.
             self.head.headers.remove(AUTHORIZATION);
         }
         Ok(None)

@@ -8,10 +8,11 @@ services:
       - {published: 83, target: 80, x-basic-auth: }
       - {published: 84, target: 80, x-basic-auth: "ann:password"}
       - {published: 85, target: 80, x-basic-auth: missing}
+      - {published: 5432, target: 5432, x-allow: 10.0.0.0/8}
   replaced:
     image: nginx
     ports:
-      - {published: 86, target: 80, x-allow: 10.0.0.0/8}
+      - {published: 86, target: 80, x-path: /, x-allow: 10.0.0.0/8}
       - {published: 86, target: 80, x-path: /}
   site:
     image: nginx

@@ -73,7 +73,7 @@ pub(super) fn private(state: &State, service: &Service) -> Vec<Finding> {
         let replace = format!("replace its tasks: swarmlet service update --force {name}");
         let remedy = match host.runtime {
             RuntimeKind::Docker if service.is_outdated(task) => format!(
-                "complete or promote its update: swarmlet service inspect --pretty {name} shows what it waits for"
+                "let its update end, after any promotion and --update-bake: see swarmlet service ps {name}"
             ),
             RuntimeKind::Docker if is_upgraded => replace,
             RuntimeKind::Docker => format!("upgrade all nodes, then {replace}"),

@@ -11,11 +11,12 @@ use crate::state::State;
 /// This many requests without an error show, with a confidence of 95 %, that fewer than 10 % fail.
 const ENOUGH_REQUESTS: u64 = 30;
 
-/// Why the bake time does not apply as it was set.
+/// Why the bake time or the counts do not apply as they stand.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Remark {
     Cure,
     Overtime,
+    WorstUser,
 }
 
 /// The message of the update in a phase. A terminal cuts off its end, so the counts come last.
@@ -39,6 +40,7 @@ pub(super) fn of(
         parts.push(waits.clone());
     }
     parts.extend(remark.map(|remark| match remark {
+        Remark::WorstUser => "judged without the errors of its worst user".to_owned(),
         Remark::Cure => "the old version is clearly worse".to_owned(),
         Remark::Overtime => format!(
             "in doubt, so it bakes up to {} s longer",
@@ -85,7 +87,12 @@ pub(crate) fn warning(service: &Service) -> Option<String> {
     let lack = if answers.good == 0 && answers.known() > 0 {
         format!("without a single good answer{}", details(new))
     } else if requests < ENOUGH_REQUESTS && !is_cure(&release.counts) {
-        format!("with too few requests to judge it ({requests} of {ENOUGH_REQUESTS})")
+        let why = if super::is_sticky(service) {
+            "; with cookies, only new clients try a canary, and blue-green tries all"
+        } else {
+            ""
+        };
+        format!("with too few requests to judge it ({requests} of {ENOUGH_REQUESTS}{why})")
     } else {
         return None;
     };
@@ -151,6 +158,5 @@ fn details(served: &Served) -> String {
 }
 
 fn reads_http(port: &PortSpec) -> bool {
-    let tls = port.options.tls.as_ref();
-    tls.map_or(port.options.route.is_some(), |tls| !tls.raw)
+    port.options.reads_http()
 }

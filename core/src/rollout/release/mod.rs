@@ -371,6 +371,7 @@ impl<'a> Case<'a> {
         let remark = match phase {
             ReleasePhase::Baking | ReleasePhase::Promoted if self.is_cure() => Some(Remark::Cure),
             ReleasePhase::Baking if self.is_in_overtime() => Some(Remark::Overtime),
+            _ if self.judged.new.errors < self.counts.new.errors => Some(Remark::WorstUser),
             _ => None,
         };
         message::of(self.service, phase, percent, &self.counts, remark)

@@ -223,6 +223,11 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         None if case.tally.is_complete() => case.verify(&mut report),
         None => report.progress.outlook = Some(case.outlook()),
     }
+    if report.failure().is_some() {
+        report
+            .warnings
+            .extend(crate::guards::still_open(state, service));
+    }
     if report.verdict != Verdict::Open {
         let tasks = case.tally.newest.iter().copied();
         let unnamed = data_warnings::unnamed_volumes(&service.spec, tasks);

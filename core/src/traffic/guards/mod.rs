@@ -26,8 +26,10 @@ mod passwords;
 mod tests;
 
 use crate::model::{
-    InvalidSpec, NAMESPACE_LABEL, NodeState, PortSpec, RouteOption, RuntimeKind, ServiceSpec,
+    InvalidSpec, NAMESPACE_LABEL, NodeState, PortOptions, PortRoute, PortSpec, RouteOption,
+    RuntimeKind, Service, ServiceSpec,
 };
+use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
 pub use passwords::{check_passwords, passwords};
@@ -64,6 +66,31 @@ pub(crate) fn admit(
     check_paths(spec, &neighbours(state, spec)).map_err(InvalidSpec)
 }
 
+/// Refuses a port, as the user wrote it, that only its guard would make read HTTP. It may be a database's.
+///
+/// # Errors
+/// The message has the remedies.
+pub fn check_written(options: &PortOptions) -> Result<(), String> {
+    let is_routed = |route: &PortRoute| !route.path.is_empty() || !route.trust_proxy.is_empty();
+    if !options.is_guarded() || !options.names().is_empty() || options.route.iter().any(is_routed) {
+        return Ok(());
+    }
+    Err("basic-auth and allow work only for HTTP: if the service speaks HTTP, add path=/ (in Compose: x-path: /). \
+         Otherwise use a firewall, or publish the port on 127.0.0.1".to_owned())
+}
+
+/// The warning for a failed update that has left tasks from before the guard.
+pub(crate) fn still_open(state: &State, service: &Service) -> Option<String> {
+    guarded(&service.spec).next()?;
+    let mut placed = state
+        .tasks_of(&service.id)
+        .filter_map(|task| Some((task, state.node(task.node.as_ref()?)?)));
+    let is_open = placed
+        .any(|(task, node)| task.is_member() && !exposed(&service.spec, task, node).is_empty());
+    is_open.then(|| format!("old tasks of service {} still answer on their task ports, past its guard: deploy a version that works. A \
+             rollback would remove the guard", service.spec.name))
+}
+
 /// Refuses a guard on a path whose name is otherwise public. It would lock the whole site.
 ///
 /// # Errors
@@ -74,7 +101,7 @@ pub fn check_paths(spec: &ServiceSpec, all: &[&ServiceSpec]) -> Result<(), Strin
             if let Some(guard) = lacking(port, root) {
                 return Err(format!(
                     "{guard} guards whole names, not only the path {}: give port {} of service {} the guard first, or \
-                     publish the path under a name of its own",
+                     publish the path under another name",
                     port.options.prefix(),
                     root.describe(),
                     owner.name
@@ -188,7 +215,7 @@ Some(format!("port {} of service {} trusts {all} as a proxy, so any client can p
 fn delayed(state: &State, spec: &ServiceSpec) -> Option<String> {
     let before = &state.service_named(&spec.name)?.spec;
     let is_first = guarded(before).next().is_none() && guarded(spec).next().is_some();
-    (is_first && spec.release.percent().is_some()).then(|| format!("the old tasks of service {} keep their task ports, past the new guard, until the release is promoted", spec.name))
+    (is_first && spec.release.percent().is_some()).then(|| format!("the old tasks of service {} keep their task ports, past the new guard, until the release has ended", spec.name))
 }
 
 fn unguarded_port(spec: &ServiceSpec) -> Option<String> {

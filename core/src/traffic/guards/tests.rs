@@ -95,6 +95,7 @@ fn a_guard_replaces_the_tasks_that_a_failed_update_has_left() {
         bad.task.containers[0].image = "bad".to_owned();
     });
     let service = world.state.service(&service_id(1)).unwrap();
+    assert!(still_open(&world.state, service).is_some());
     crate::deployment::continue_service(&world.state, service, &mut spec);
     assert_eq!(spec.task.force_update, 1);
 }

@@ -58,7 +58,7 @@ fn socket_io_clients_connect_stay_while_the_service_grows_and_return_after_an_up
     check_cookie(&cluster)?;
     let _front = start_front(&cluster)?;
 
-    // A WebSocket stays on its task with any policy. Only clients that keep polling show that scaling moves nobody.
+    // A WebSocket stays on its task with any policy. Only clients that keep polling show that scaling moves no client.
     let mut groups = Vec::new();
     for (transport, websockets) in [(None, CLIENTS), (Some("polling"), 0)] {
         let mut clients = Clients::start(&cluster, transport)?;

@@ -42,6 +42,10 @@ fn check(failing_users: u32, new: u64, old: u64) -> [ReleasePhase; 2] {
     rig.heard.counted = vec![report; 3];
     [1, BAKE.as_secs()].map(|seconds| {
         rig.run(seconds);
+        if rig.phase() == Some(ReleasePhase::Baking) {
+            rig.run(3);
+            assert!(rig.status().message.contains("its worst user"));
+        }
         rig.phase().unwrap()
     })
 }
