@@ -41,7 +41,10 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/networks.md", RunsAfter(NO_SERVICES)),
     ("docs/docker.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md#routes", RunsAfter(NO_SERVICES)),
-    ("docs/applications.md", RunsAfter(NO_SERVICES)),
+    (
+        "docs/applications.md#sticky-sessions",
+        RunsAfter(NO_SERVICES),
+    ),
     ("docs/guards.md", RunsAfter(NO_SERVICES)),
     ("docs/kernel-path.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),
