@@ -87,8 +87,13 @@ pub(crate) fn still_open(state: &State, service: &Service) -> Option<String> {
         .filter_map(|task| Some((task, state.node(task.node.as_ref()?)?)));
     let is_open = placed
         .any(|(task, node)| task.is_member() && !exposed(&service.spec, task, node).is_empty());
-    is_open.then(|| format!("old tasks of service {} still answer on their task ports, past its guard: deploy a version that works. A \
-             rollback would remove the guard", service.spec.name))
+    is_open.then(|| {
+        format!(
+            "old tasks of service {} still answer on their task ports, past its guard: \
+             deploy a version that works. A rollback would remove the guard",
+            service.spec.name
+        )
+    })
 }
 
 /// Refuses a guard on a path whose name is otherwise public. It would lock the whole site.
@@ -204,40 +209,62 @@ fn forgeable(spec: &ServiceSpec) -> Option<String> {
         .ports
         .iter()
         .filter(|it| it.options.has(RouteOption::ALLOW));
-    allowing.find_map(|port| {
-let trusted = port.options.route.iter().flat_map(|it| &it.trust_proxy);
-let all = trusted.chain(&port.options.accept_proxy).find(|it| it.prefix() == 0)?;
-Some(format!("port {} of service {} trusts {all} as a proxy, so any client can pass its guard allow: name only the \
-             networks of your proxies", port.describe(), spec.name))
-})
+    let (port, all) = allowing.find_map(|port| {
+        let trusted = port.options.route.iter().flat_map(|it| &it.trust_proxy);
+        let mut trusted = trusted.chain(&port.options.accept_proxy);
+        Some((port, trusted.find(|it| it.prefix() == 0)?))
+    })?;
+    Some(format!(
+        "port {} of service {} trusts {all} as a proxy, so any client can pass its guard allow: name only the \
+         networks of your proxies",
+        port.describe(),
+        spec.name
+    ))
 }
 
 fn delayed(state: &State, spec: &ServiceSpec) -> Option<String> {
     let before = &state.service_named(&spec.name)?.spec;
     let is_first = guarded(before).next().is_none() && guarded(spec).next().is_some();
-    (is_first && spec.release.percent().is_some()).then(|| format!("the old tasks of service {} keep their task ports, past the new guard, until the release has ended", spec.name))
+    (is_first && spec.release.percent().is_some()).then(|| {
+        format!(
+            "the old tasks of service {} keep their task ports, past the new guard, \
+             until the release has ended",
+            spec.name
+        )
+    })
 }
 
 fn unguarded_port(spec: &ServiceSpec) -> Option<String> {
-    guarded(spec).find_map(|port| {
-let mut open = spec.ports.iter().filter(|it| it.address.is_none() && !it.options.is_guarded());
-let open = open.find(|it| (it.target, it.protocol) == (port.target, port.protocol))?;
-Some(format!(
-            "port {} of service {} has a guard, but port {} leads to the same target without one, and keeps the task \
-             ports open: give it the guard too, or remove it", port.describe(), spec.name, open.describe()))
-})
+    let (port, open) = guarded(spec).find_map(|port| {
+        let mut open = spec
+            .ports
+            .iter()
+            .filter(|it| it.address.is_none() && !it.options.is_guarded());
+        let open = open.find(|it| (it.target, it.protocol) == (port.target, port.protocol))?;
+        Some((port, open))
+    })?;
+    Some(format!(
+        "port {} of service {} has a guard, but port {} leads to the same target without one, and keeps the task \
+         ports open: give it the guard too, or remove it",
+        port.describe(),
+        spec.name,
+        open.describe()
+    ))
 }
 
 fn unguarded_route(owner: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
     let others = [other];
-    guarded(owner).find_map(|port| {
-let is_other_target = |it: &PortSpec| owner.name != other.name || it.target != port.target;
-let (_, open) = siblings(port, &others).find(|(_, it)| !it.options.is_guarded() && is_other_target(it))?;
-Some(format!(
-            "the guard of service {} also covers port {} of service {}, but not its task ports or its other names, and \
-             only while that guard exists: give \
-             that port the same guard", owner.name, open.describe(), other.name))
-})
+    let (_, open) = guarded(owner).find_map(|port| {
+        let is_other_target = |it: &PortSpec| owner.name != other.name || it.target != port.target;
+        siblings(port, &others).find(|(_, it)| !it.options.is_guarded() && is_other_target(it))
+    })?;
+    Some(format!(
+        "the guard of service {} also covers port {} of service {}, but not its task ports or its other names, and \
+         only while that guard exists: give that port the same guard",
+        owner.name,
+        open.describe(),
+        other.name
+    ))
 }
 
 /// The service, and those that cannot change together with it.
