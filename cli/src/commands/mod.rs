@@ -18,6 +18,7 @@ pub(crate) mod down;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
+mod guards;
 pub(crate) mod image;
 pub(crate) mod image_definitions;
 mod job_request;

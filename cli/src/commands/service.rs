@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
+use swarmlet_core::model::Service;
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
+use super::guards::warn_of_opened_routes;
 use super::node::warn_of_ports;
 use super::project::name::{self, Prefer};
 use super::tasks::{Listing, filter_tasks};
@@ -200,6 +202,12 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
 }
 
 async fn rm(args: &ServiceRmArgs, client: &Client) -> Result<()> {
+    let is_named = |it: &Service| {
+        args.services
+            .iter()
+            .any(|name| *name == it.spec.name || it.id.as_str().starts_with(name))
+    };
+    warn_of_opened_routes(client, &[], is_named).await;
     let mut failures = Failures::default();
     for name in &args.services {
         let request = v1::RemoveServiceRequest { id: name.clone() };

@@ -57,7 +57,7 @@ impl Service {
 }
 
 impl PortSpec {
-    fn has_number_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_number_of(&self, other: &Self) -> bool {
         (self.published, self.protocol) == (other.published, other.protocol)
     }
 

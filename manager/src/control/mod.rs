@@ -231,7 +231,9 @@ impl Control for ControlService {
                 expected: expected(service, request.expected),
                 message: "manually requested rollback".to_owned(),
             };
-            let warnings = ports::guard_warnings(state, service.previous_spec.as_deref());
+            let previous = service.previous_spec.as_deref();
+            let mut warnings = ports::guard_warnings(state, previous);
+            warnings.extend(ports::opened_routes(state, previous));
             Ok((Some(command), (service.id.to_string(), warnings)))
         };
         let (effect, (id, warnings)) = self.change(request.expected, make).await?;

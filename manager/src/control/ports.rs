@@ -40,6 +40,15 @@ pub(super) fn guard_warnings<'a>(
     warnings.map(|text| format!("warning: {text}")).collect()
 }
 
+/// For a service that changes alone. In a deployment, another change may keep the guard.
+pub(super) fn opened_routes(state: &State, spec: Option<&ServiceSpec>) -> Vec<String> {
+    let opened = guards::opened(state.services(), spec.as_slice(), |_| false);
+    opened
+        .iter()
+        .map(|text| format!("warning: {text}"))
+        .collect()
+}
+
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = certificates::warnings(state, spec);
     warnings.extend(first_udp_port(state, spec));

@@ -29,6 +29,7 @@ impl ControlService {
             let is_repeated = spec == service.spec && service.is_updating();
             let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
             let mut warnings = ports::warnings(state, &spec);
+            warnings.extend(ports::opened_routes(state, Some(&spec)));
             warnings.extend(data_warnings::two_writers(&spec));
             warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
             let told = (

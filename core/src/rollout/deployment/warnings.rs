@@ -56,7 +56,11 @@ pub fn rollback_warnings(state: &State, changes: &[StackChange]) -> Vec<String> 
             wanted.push(&**spec);
         }
     }
-    warnings(Direction::Back, &running, &wanted)
+    let mut all = warnings(Direction::Back, &running, &wanted);
+    all.extend(guards::opened(state.services(), &wanted, |service| {
+        changes.contains(&StackChange::RemoveService(service.id.clone()))
+    }));
+    all
 }
 
 /// A warning for each volume that loses its last mark. Services that are not `wanted` may stay, or be pruned.

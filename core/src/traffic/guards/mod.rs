@@ -21,6 +21,7 @@
 //! | a rollback returns to a version without the guard | the guard ends, with a warning |
 //! | a rollback returns to earlier passwords of the same secret | the current ones stay |
 
+mod inherited;
 mod passwords;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use crate::model::{
 use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
+pub use inherited::opened;
 pub use passwords::{check_passwords, passwords};
 
 /// Refuses a new guard that could not work.

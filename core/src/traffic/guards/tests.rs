@@ -269,3 +269,37 @@ fn passwords_are_read_as_editors_save_them() {
         );
     }
 }
+
+#[test]
+fn a_route_that_loses_the_guard_of_another_one_is_named() {
+    for (owner, heir, expected) in [
+        (ALLOWED, "a.test/api", 1),
+        (ALLOWED, "a.test/api allow=::1", 0),
+        (ALLOWED, "b.test/api", 0),
+        ("*.a.test/ allow=::1", "x.a.test/api", 1),
+        ("*.a.test/ allow=::1", "x.a.test/", 0),
+    ] {
+        let mut world = running(&[owner]);
+        world.create(2, site("api", &[heir]));
+        let count = |changed: &[&ServiceSpec], removed: &[&str]| {
+            let warnings = opened(world.state.services(), changed, |it| {
+                removed.contains(&it.spec.name.as_str())
+            });
+            assert!(
+                warnings
+                    .iter()
+                    .all(|it| it.contains("api loses the guard allow"))
+            );
+            warnings.len()
+        };
+        assert_eq!(count(&[], &["web"]), expected, "{heir}");
+        assert_eq!(
+            count(&[&site("web", &["c.test/ allow=::1"])], &[]),
+            expected,
+            "{heir}"
+        );
+        assert_eq!(count(&[&site("renamed", &[owner])], &["web"]), 0);
+        assert_eq!(count(&[], &["web", "api"]), 0);
+        assert_eq!(count(&[], &[]), 0);
+    }
+}

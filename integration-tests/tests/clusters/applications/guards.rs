@@ -72,6 +72,15 @@ fn a_new_guard_covers_its_name_and_closes_the_task_port_until_a_rollback() -> Re
         rollback.success()?;
         wait_for(&cluster, "shop.test/", 200)?;
     }
+    run(
+        &cluster,
+        "service update --publish-add 80:80,host=shop.test,allow=::1 web",
+    )?;
+    let removal = cluster.hosts[0].swarmlet(&["service", "rm", "web"])?;
+    ensure!(
+        removal.stderr.contains("api loses the guard"),
+        "{removal:?}"
+    );
     Ok(())
 }
 

@@ -1,0 +1,82 @@
+//! Finds the routes that become public because they relied on the guard of another route.
+
+use crate::model::{PortSpec, RouteOption, Service, ServiceSpec};
+
+/// A warning for each such route, if the `changed` specifications replace those with their names, and some services go.
+pub fn opened<'a>(
+    services: impl IntoIterator<Item = &'a Service>,
+    changed: &[&ServiceSpec],
+    is_removed: impl Fn(&Service) -> bool,
+) -> Vec<String> {
+    let (mut before, mut after) = (Vec::new(), changed.to_vec());
+    for service in services.into_iter().filter(|it| !it.removing) {
+        before.push(&service.spec);
+        if !is_removed(service) && changed.iter().all(|it| it.name != service.spec.name) {
+            after.push(&service.spec);
+        }
+    }
+    let mut warnings = Vec::new();
+    for guard in RouteOption::GUARDS {
+        let has_guard = |port: &PortSpec| port.options.has(guard);
+        if !ports(&before).any(has_guard) {
+            continue;
+        }
+        let heirs = Vec::from_iter(ports(&before).filter(|it| !has_guard(it)).cloned());
+        for spec in &after {
+            let lost = spec.ports.iter().filter(|port| {
+                port.is_among(&heirs)
+                    && names(port).into_iter().any(|name| {
+                        is_guarded(&before, port, name, guard)
+                            && !is_guarded(&after, port, name, guard)
+                    })
+            });
+            warnings.extend(lost.map(|port| warning(spec, port, guard)));
+        }
+    }
+    warnings
+}
+
+fn warning(spec: &ServiceSpec, port: &PortSpec, guard: RouteOption) -> String {
+    format!(
+        "port {} of service {} loses the guard {}, which came from another route: \
+         to keep it, publish the port with that option",
+        port.describe(),
+        spec.name,
+        guard.key
+    )
+}
+
+/// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.
+fn is_guarded(specs: &[&ServiceSpec], port: &PortSpec, name: &str, guard: RouteOption) -> bool {
+    let wildcard = name
+        .split_once('.')
+        .map(|(_, domain)| format!("*.{domain}"));
+    for name in [Some(name), wildcard.as_deref(), Some("")]
+        .into_iter()
+        .flatten()
+    {
+        let routes =
+            || ports(specs).filter(|it| it.has_number_of(port) && names(it).contains(&name));
+        if routes().any(|it| it.options.has(guard)) {
+            return true;
+        }
+        if routes().any(|it| it.options.prefix().is_empty()) {
+            break;
+        }
+    }
+    false
+}
+
+/// The route for all names has the empty name.
+fn names(port: &PortSpec) -> Vec<&str> {
+    let names = port.options.names();
+    names
+        .iter()
+        .map(String::as_str)
+        .chain(names.is_empty().then_some(""))
+        .collect()
+}
+
+fn ports<'a>(specs: &[&'a ServiceSpec]) -> impl Iterator<Item = &'a PortSpec> {
+    specs.iter().flat_map(|spec| &spec.ports)
+}
