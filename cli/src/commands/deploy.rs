@@ -36,7 +36,7 @@ use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
 use super::copies::{Purpose, require_external};
-use super::guards::warn_of_opened_routes;
+use super::guards::check_opened_routes;
 use super::{plan, warn};
 use crate::args::{StackDeployArgs, WaitFlags};
 use crate::client::{Client, ClientError, call, repeat};
@@ -201,10 +201,10 @@ impl<'a> Changes<'a> {
                 eprintln!("warning: {}", notes::left_over(stack, &old.spec.name));
             }
         }
-        warn_of_opened_routes(client, &wanted, |it| {
+        check_opened_routes(client, &wanted, |it| {
             pruned.iter().any(|old| old.id == it.id)
         })
-        .await;
+        .await?;
         Ok(Self {
             networks,
             files,

@@ -9,7 +9,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::guards::warn_of_opened_routes;
+use super::guards::check_opened_routes;
 use super::node::warn_of_ports;
 use super::project::name::{self, Prefer};
 use super::tasks::{Listing, filter_tasks};
@@ -207,7 +207,7 @@ async fn rm(args: &ServiceRmArgs, client: &Client) -> Result<()> {
             .iter()
             .any(|name| *name == it.spec.name || it.id.as_str().starts_with(name))
     };
-    warn_of_opened_routes(client, &[], is_named).await;
+    check_opened_routes(client, &[], is_named).await?;
     let mut failures = Failures::default();
     for name in &args.services {
         let request = v1::RemoveServiceRequest { id: name.clone() };

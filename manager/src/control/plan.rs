@@ -53,6 +53,9 @@ pub(super) async fn changes(
         }
         if let Change::UpdateService { spec, .. } = &change {
             warnings.extend(ports::guard_warnings(state, &**spec));
+            if request.stack.is_none() {
+                warnings.extend(ports::opened_routes(state, Some(spec)));
+            }
         }
         changes.push(change);
     }
@@ -123,6 +126,10 @@ pub(super) async fn one(
         Request::RollbackService(request) => {
             let service = resolve::service(state, &request.id)?;
             warnings.extend(ports::guard_warnings(
+                state,
+                service.previous_spec.as_deref(),
+            ));
+            warnings.extend(ports::opened_routes(
                 state,
                 service.previous_spec.as_deref(),
             ));

@@ -15,7 +15,7 @@ use crate::args::StackRmArgs;
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::Failures;
 use crate::commands::deploy::outcome::report;
-use crate::commands::guards::warn_of_opened_routes;
+use crate::commands::guards::check_opened_routes;
 use crate::commands::project::{missing, services_of};
 use crate::terminal;
 use crate::waiting::Wait;
@@ -45,7 +45,7 @@ async fn remove(client: &Client, name: &str, args: &StackRmArgs) -> Result<()> {
     let files = files_of(client, name).await?;
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
     ensure!(!is_empty, missing(name));
-    warn_of_opened_routes(client, &[], |it| services.iter().any(|own| own.id == it.id)).await;
+    check_opened_routes(client, &[], |it| services.iter().any(|own| own.id == it.id)).await?;
     if !args.yes {
         let what = format!(
             "This removes stack {name} with its services, secrets and history. Volumes stay."

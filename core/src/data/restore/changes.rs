@@ -4,7 +4,7 @@ use crate::model::Service;
 use crate::rules::guards::with_warning;
 use crate::state::State;
 
-/// One line for each object that differs, sorted. No line contains a secret.
+/// One line for each object that differs and each route that becomes public, sorted. No line contains a secret.
 pub(super) fn between(before: &State, after: &State) -> Vec<String> {
     let mut lines = Vec::new();
     for network in after.networks() {
@@ -47,6 +47,10 @@ pub(super) fn between(before: &State, after: &State) -> Vec<String> {
             lines.push(format!("create certificate {}", certificate.name));
         }
     }
+    let staying = after.services().filter(|it| !it.removing);
+    let specs = Vec::from_iter(staying.map(|it| &it.spec));
+    let opened = crate::guards::opened(before.services(), &specs, |_| true);
+    lines.extend(opened.iter().map(|text| format!("warning: {text}")));
     lines.sort();
     lines
 }

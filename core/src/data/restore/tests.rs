@@ -143,6 +143,21 @@ fn the_plan_names_a_guard_that_ends() {
 }
 
 #[test]
+fn the_plan_names_a_route_that_relied_on_a_removed_guard() {
+    let (mut api, mut site) = (publishing("api", 80), publishing("site", 80));
+    api.ports[0].options.route.get_or_insert_default().path = "/api".to_owned();
+    crate::model::RouteOption::ALLOW
+        .set(&mut site.ports[0].options.route, "::1")
+        .unwrap();
+    let mut world = World::new(1);
+    world.create(1, api);
+    let backup = world.state.clone();
+    world.create(2, site);
+    let lines = changes::between(&world.state, &backup).concat();
+    assert!(lines.contains("api loses the guard allow"), "{lines}");
+}
+
+#[test]
 fn a_secret_that_was_created_again_replaces_no_task() {
     let mut world = world();
     let backup = world.state.clone();

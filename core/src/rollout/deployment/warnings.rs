@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::edit::{Direction, undone_by};
 use crate::guards;
-use crate::model::{ContainerSpec, MountKind, ServiceSpec, StackChange};
+use crate::model::{ContainerSpec, MountKind, Service, ServiceSpec, StackChange};
 use crate::redirects;
 use crate::state::State;
 
@@ -57,9 +57,9 @@ pub fn rollback_warnings(state: &State, changes: &[StackChange]) -> Vec<String> 
         }
     }
     let mut all = warnings(Direction::Back, &running, &wanted);
-    all.extend(guards::opened(state.services(), &wanted, |service| {
-        changes.contains(&StackChange::RemoveService(service.id.clone()))
-    }));
+    let is_removed = |it: &Service| changes.contains(&StackChange::RemoveService(it.id.clone()));
+    all.extend(guards::opened(state.services(), &wanted, is_removed));
+    all.extend(guards::gap(state.services(), &wanted, is_removed));
     all
 }
 

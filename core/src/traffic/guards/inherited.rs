@@ -1,6 +1,9 @@
 //! Finds the routes that become public because they relied on the guard of another route.
 
+use super::guarded;
 use crate::model::{PortSpec, RouteOption, Service, ServiceSpec};
+
+type Loss<'a> = (&'a ServiceSpec, &'a PortSpec, RouteOption);
 
 /// A warning for each such route, if the `changed` specifications replace those with their names, and some services go.
 pub fn opened<'a>(
@@ -8,14 +11,58 @@ pub fn opened<'a>(
     changed: &[&ServiceSpec],
     is_removed: impl Fn(&Service) -> bool,
 ) -> Vec<String> {
+    let warning = |(spec, port, guard): Loss<'_>| {
+        format!(
+            "port {} of service {} loses the guard {}, which came from another route: \
+             to keep it, give that option to every route of the name, first to /",
+            port.describe(),
+            spec.name,
+            guard.key
+        )
+    };
+    let services = Vec::from_iter(services);
+    losses(&services, changed, is_removed)
+        .into_iter()
+        .map(warning)
+        .collect()
+}
+
+/// Describes a route that gets its own guard in the deployment that ends the other one. Its service may change later, or never.
+pub fn gap<'a>(
+    services: impl IntoIterator<Item = &'a Service>,
+    changed: &[&ServiceSpec],
+    is_removed: impl Fn(&Service) -> bool,
+) -> Option<String> {
+    let services = Vec::from_iter(services);
+    let mut guarding = changed.iter().filter(|it| guarded(it).next().is_some());
+    let (spec, port, guard) = guarding.find_map(|late| {
+        let others = Vec::from_iter(changed.iter().copied().filter(|it| it.name != late.name));
+        losses(&services, &others, &is_removed)
+            .into_iter()
+            .find(|(spec, ..)| spec.name == late.name)
+    })?;
+    Some(format!(
+        "port {} of service {} has the guard {} only from a route that goes, and would be public until its service \
+         is updated: first deploy the guard on that port, then the other changes",
+        port.describe(),
+        spec.name,
+        guard.key
+    ))
+}
+
+fn losses<'a>(
+    services: &[&'a Service],
+    changed: &[&'a ServiceSpec],
+    is_removed: impl Fn(&Service) -> bool,
+) -> Vec<Loss<'a>> {
     let (mut before, mut after) = (Vec::new(), changed.to_vec());
-    for service in services.into_iter().filter(|it| !it.removing) {
+    for service in services.iter().filter(|it| !it.removing) {
         before.push(&service.spec);
         if !is_removed(service) && changed.iter().all(|it| it.name != service.spec.name) {
             after.push(&service.spec);
         }
     }
-    let mut warnings = Vec::new();
+    let mut losses = Vec::new();
     for guard in RouteOption::GUARDS {
         let has_guard = |port: &PortSpec| port.options.has(guard);
         if !ports(&before).any(has_guard) {
@@ -30,20 +77,10 @@ pub fn opened<'a>(
                             && !is_guarded(&after, port, name, guard)
                     })
             });
-            warnings.extend(lost.map(|port| warning(spec, port, guard)));
+            losses.extend(lost.map(|port| (*spec, port, guard)));
         }
     }
-    warnings
-}
-
-fn warning(spec: &ServiceSpec, port: &PortSpec, guard: RouteOption) -> String {
-    format!(
-        "port {} of service {} loses the guard {}, which came from another route: \
-         to keep it, publish the port with that option",
-        port.describe(),
-        spec.name,
-        guard.key
-    )
+    losses
 }
 
 /// Looks at the routes of the name, of its wildcard and of all names, until one of them has every path.

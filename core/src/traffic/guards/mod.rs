@@ -33,7 +33,7 @@ use crate::model::{
 use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
-pub use inherited::opened;
+pub use inherited::{gap, opened};
 pub use passwords::{check_passwords, passwords};
 
 /// Refuses a new guard that could not work.
@@ -78,7 +78,7 @@ pub fn check_written(options: &PortOptions) -> Result<(), String> {
         return Ok(());
     }
     Err("basic-auth and allow work only for HTTP: if the service speaks HTTP, add path=/ (in Compose: x-path: /). \
-         Otherwise use a firewall, or publish the port on 127.0.0.1".to_owned())
+         Otherwise remove the option, and use a firewall or publish the port on 127.0.0.1".to_owned())
 }
 
 /// The warning for a failed update that has left tasks from before the guard.

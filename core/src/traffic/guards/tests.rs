@@ -301,5 +301,18 @@ fn a_route_that_loses_the_guard_of_another_one_is_named() {
         assert_eq!(count(&[&site("renamed", &[owner])], &["web"]), 0);
         assert_eq!(count(&[], &["web", "api"]), 0);
         assert_eq!(count(&[], &[]), 0);
+
+        let own = site("api", &[&format!("{heir} allow=::2")]);
+        let has_gap = |removed: &str| {
+            gap(world.state.services(), &[&own], |it| {
+                it.spec.name == removed
+            })
+            .is_some()
+        };
+        assert_eq!(
+            (has_gap("web"), has_gap("")),
+            (expected == 1, false),
+            "{heir}"
+        );
     }
 }
