@@ -10,6 +10,7 @@
 
 mod agent;
 mod alarm;
+mod beat;
 pub mod blobs;
 mod bound;
 mod bulk;

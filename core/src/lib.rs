@@ -66,4 +66,4 @@ pub use tasks::{
     scheduler, triggers,
 };
 use traffic::handover;
-pub use traffic::{certificates, endpoints, guards, networks, private_ports, redirects};
+pub use traffic::{certificates, endpoints, fall_back, guards, networks, private_ports, redirects};

@@ -82,6 +82,7 @@ pub(crate) struct Balancer {
     reports: watch::Receiver<SinkReport>,
     condition: watch::Receiver<Condition>,
     pid: Arc<AtomicU32>,
+    failed_hosts: watch::Sender<Vec<String>>,
     /// Its relay runs in the balancer's process. Otherwise the reason why there is none.
     network: Result<Arc<ContainerNetwork>, String>,
     kernel_path: Arc<Forwarder>,
@@ -143,8 +144,10 @@ impl Balancer {
         let (reports_out, reports) = watch::channel(SinkReport::default());
         let (condition_out, condition) = watch::channel(Condition::Down);
         let pid = Arc::new(AtomicU32::new(0));
+        let failed_hosts = watch::Sender::default();
         let owner = Owner {
             pid: pid.clone(),
+            failed_hosts: failed_hosts.clone(),
             launch,
             http_port,
             table: None,
@@ -167,6 +170,7 @@ impl Balancer {
             reports,
             condition,
             pid,
+            failed_hosts,
             network,
             kernel_path: Arc::new(kernel_path),
         }
@@ -196,6 +200,11 @@ impl Balancer {
     /// Process id of the listening balancer; zero before the first one.
     pub(crate) fn pid(&self) -> Arc<AtomicU32> {
         self.pid.clone()
+    }
+
+    /// Announces the nodes to which a client's connect has just failed.
+    pub(crate) fn failed_hosts(&self) -> watch::Sender<Vec<String>> {
+        self.failed_hosts.clone()
     }
 
     /// The balancer's current condition and its changes.

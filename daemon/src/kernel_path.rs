@@ -11,7 +11,9 @@
 //!
 //! # Invariants
 //!
-//! - The program is loaded only while a port or a network of the cluster chooses it, or while it has connections.
+//! - The program is loaded only while a port or a network of the cluster chooses it, a service of a network with
+//!   `auto` has all its tasks on this host, or it has connections.
+//! - For `auto`, the plan has no other host and none of their containers. So no unencrypted packet leaves the host.
 //! - While it is loaded, a table is acknowledged only once its plan is in force, and with counts that were read later.
 //! - The program takes a published port only at the addresses on which the balancer listens. It never takes the
 //!   connections of another program.
@@ -208,6 +210,7 @@ async fn run(
     stop: CancellationToken,
 ) {
     let alarm = Alarm::new(Duty::KernelPath);
+    let firewall = Alarm::new(Duty::FallBack);
     loop {
         let Given { number, tables } = given.borrow_and_update().clone();
         let mut pause = None;
@@ -238,6 +241,10 @@ async fn run(
             match driver.fault() {
                 Some(fault) => alarm.raise(fault),
                 None => alarm.clear(),
+            }
+            match driver.firewalled() {
+                [] => firewall.clear(),
+                ports => firewall.raise(swarmlet_core::fall_back::reason(ports)),
             }
             let status = driver.status();
             seen.send_replace(Seen { number, status });

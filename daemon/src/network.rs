@@ -25,7 +25,7 @@ use futures_util::future::{BoxFuture, ready};
 use rustix::process::geteuid;
 use swarmlet_agent::network::{HostNetwork, NetworkSupport, NodeNetworks};
 use swarmlet_agent::{Alarm, Duty};
-use swarmlet_core::model::{RuntimeKind, TaskNetwork};
+use swarmlet_core::model::{Forward, RuntimeKind, TaskNetwork};
 use swarmlet_core::state::State;
 use swarmlet_network::kernel::{self, FILE_SYSTEM, Kernel, KernelError};
 use swarmlet_network::relay::{CONTAINERS_TCP, CONTAINERS_UDP};
@@ -385,7 +385,8 @@ impl Owner {
                 if let (Some(table), Some(_)) = (&self.table, &networks.table) {
                     self.kernel_path.set_networks(Networks {
                         table: table.clone(),
-                        chosen: table::kernel_ranges(networks),
+                        chosen: table::ranges_with(networks, Forward::Kernel),
+                        automatic: table::ranges_with(networks, Forward::Auto),
                     });
                 }
             }

@@ -312,5 +312,6 @@ fn watched(layout: &Layout, balancer: &Balancer) -> Watched {
         disks: vec![(DiskUser::State, layout.root().to_owned())],
         processes: vec![("balancer".to_owned(), balancer.pid())],
         alarms: Alarms::of_process(),
+        failed_nodes: balancer.failed_hosts(),
     }
 }

@@ -164,6 +164,17 @@ impl Hosts {
         &self.client
     }
 
+    /// Adds a machine without an engine, at 10.99.0.`number`.
+    ///
+    /// # Errors
+    ///
+    /// If the namespace cannot be made.
+    pub fn add_bare(&self, number: u8) -> Result<Namespace> {
+        let namespace = self.run.namespace(&format!("bare{number}"))?;
+        plug(&self.switch, &namespace, Ipv4Addr::new(10, 99, 0, number))?;
+        Ok(namespace)
+    }
+
     /// Starts an image registry on the client at this port. Every engine can pull from it.
     ///
     /// # Errors
@@ -234,6 +245,30 @@ impl Hosts {
             .run("nft", &["flush ruleset"])?
             .success()
             .map(drop)
+    }
+
+    /// Limits both directions of each host's cable to a rate such as `10mbit`, with a queue of 400 ms. `None` ends this.
+    ///
+    /// # Errors
+    ///
+    /// If `tc` fails.
+    pub fn limit_rate(&self, rate: Option<&str>) -> Result<()> {
+        let queue = rate.map_or("noqueue".to_owned(), |rate| {
+            format!("tbf rate {rate} burst 32kb latency 400ms")
+        });
+        for host in self {
+            for (side, device) in [
+                (host.namespace(), "eth0"),
+                (&self.switch, &port(host.namespace())),
+            ] {
+                side.run(
+                    "sh",
+                    &["-c", &format!("tc qdisc replace dev {device} root {queue}")],
+                )?
+                .success()?;
+            }
+        }
+        Ok(())
     }
 
     /// Disconnects the host's network cable. The host keeps its addresses and routes.

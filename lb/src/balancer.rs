@@ -155,6 +155,7 @@ pub(crate) fn spawn(
 ) -> Handle {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let balancer = Balancer {
+        hosts: Hosts::start(&shared),
         https: Arc::new(Https::new(Arc::clone(&shared), workers.count())),
         udp: Arc::new(Udp::new(Arc::clone(&shared))),
         shared,
@@ -164,7 +165,6 @@ pub(crate) fn spawn(
         version: 0,
         published: BTreeMap::new(),
         inherited: Inherited::new(),
-        hosts: Hosts::default(),
         weak: WeakHandle(sender.downgrade()),
         removed: Vec::new(),
         told_errors: Vec::new(),
@@ -462,6 +462,7 @@ impl Balancer {
                 .chain(self.chooser.leaving())
                 .collect(),
             splits: self.shared.splits.load().counts(),
+            failed_hosts: self.hosts.take_failed(),
             extension: None,
         }
     }

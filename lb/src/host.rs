@@ -9,7 +9,7 @@ use std::{
     time::Instant,
 };
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::proxy;
 
@@ -23,6 +23,13 @@ pub(crate) struct Host {
     /// The address that is probed.
     pub(crate) probe: SocketAddr,
     lost: AtomicBool,
+    /// It owes an answer to a probe, so retries prefer other hosts.
+    is_suspect: AtomicBool,
+    /// A client was sent to it since its last round.
+    is_used: AtomicBool,
+    has_failed: AtomicBool,
+    /// Wakes its prober.
+    wanted: Notify,
     /// New connections go through the extension.
     is_bypassed: AtomicBool,
     answers: AtomicU64,
@@ -52,6 +59,10 @@ impl Host {
             id: id.to_owned(),
             probe,
             lost: AtomicBool::new(false),
+            is_suspect: AtomicBool::new(false),
+            is_used: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+            wanted: Notify::new(),
             is_bypassed: AtomicBool::new(false),
             answers: AtomicU64::new(0),
             created: Instant::now(),
@@ -59,6 +70,50 @@ impl Host {
             witnesses: Mutex::default(),
             doubted: watch::Sender::new(None),
         }
+    }
+
+    /// Records that a client is sent to the host. This writes at most once a round.
+    pub(crate) fn note_use(&self) {
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+            self.visit();
+        }
+    }
+
+    pub(crate) fn take_use(&self) -> bool {
+        self.is_used.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_failure(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_failure(&self) -> bool {
+        self.has_failed.swap(false, Ordering::Relaxed)
+    }
+
+    /// Asks for a round of probes.
+    pub(crate) fn visit(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Waits until a round is asked for.
+    pub(crate) async fn wanted(&self) {
+        self.wanted.notified().await;
+    }
+
+    /// Asks for a round, and distrusts the host until it answers.
+    pub(crate) fn suspect(&self) {
+        self.set_suspect(true);
+        self.visit();
+    }
+
+    pub(crate) fn set_suspect(&self, is_suspect: bool) {
+        self.is_suspect.store(is_suspect, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.is_suspect.load(Ordering::Relaxed)
     }
 
     /// Marks the host as lost or present.

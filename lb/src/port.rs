@@ -225,10 +225,10 @@ impl Port {
             Policy::RoundRobin | Policy::LeastConn => 0,
         };
         let with_mates = choice.with_mates_of_silent(tried);
-        let elsewhere = match &with_mates {
-            Some(avoided) => choice.choose(avoided, source),
-            None => None,
-        };
+        let elsewhere = with_mates.and_then(|avoided| {
+            let trusted = choice.choose(&choice.with_suspects(&avoided), source);
+            trusted.or_else(|| choice.choose(&avoided, source))
+        });
         let key = elsewhere.or_else(|| choice.choose(tried, source))?;
         let tracked = choice.tracked.get(&key)?;
         Some(Lease::new(

@@ -113,6 +113,9 @@ pub(crate) fn note_failure(
         "connect failed"
     );
     lease.count_failure();
+    if error.outcome() == Some(Outcome::Unanswered) && endpoint.host().is_some() {
+        shared.unanswered.notify_one();
+    }
     if error.outcome() == Some(Outcome::Refused) {
         endpoint.compare_refusal();
     }

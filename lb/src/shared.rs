@@ -10,7 +10,7 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
@@ -32,6 +32,8 @@ use crate::{
 pub(crate) struct Shared {
     pub(crate) timeouts: Timeouts,
     pub(crate) events: Hub,
+    /// A host has not answered, so others may be lost as well.
+    pub(crate) unanswered: Notify,
     /// Limits the number of client connections.
     pub(crate) room: Arc<Room>,
     /// Limits the memory for bytes in transit.
@@ -75,6 +77,7 @@ impl Shared {
         Self {
             timeouts,
             events: Hub::new(),
+            unanswered: Notify::new(),
             room: Arc::new(Room::new(default_connections)),
             budget: Arc::new(Budget::new(defaults.buffered())),
             sources: Arc::new(Sources::new(defaults.per_source)),

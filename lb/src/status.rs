@@ -111,6 +111,9 @@ pub struct Summary {
     /// The counts of each of the table's splits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub splits: Vec<SplitCounts>,
+    /// The hosts to which a direct connect has failed since the last summary.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_hosts: Vec<String>,
     /// What the process's extension reports; `None` if there is no extension.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extension: Option<serde_json::Value>,

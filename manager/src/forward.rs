@@ -56,8 +56,8 @@ const LEADERLESS_WAIT: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Copy)]
 struct MayBeStale;
 
-/// How long the leader may take to start its answer. The leader's own proposals time out after 2 s.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// How long the leader may take to start its answer. The leader's own proposals time out after 12 s.
+const ANSWER_WAIT: Duration = Duration::from_secs(14);
 
 /// The same limit for changes of the voters, where a new manager must first catch up.
 const VOTER_WAIT: Duration = Duration::from_secs(120);

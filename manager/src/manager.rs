@@ -14,7 +14,7 @@ use tonic::service::Routes;
 use swarmlet_core::schema::{self, Feature};
 use swarmlet_core::state::State;
 use swarmlet_proto::REQUEST_LIMIT_BYTES;
-use swarmlet_proto::transport::IdentityStore;
+use swarmlet_proto::transport::{IdentityStore, bulk_channel};
 use swarmlet_proto::v1::backup_schedules_server::BackupSchedulesServer;
 use swarmlet_proto::v1::blob_data_server::BlobDataServer;
 use swarmlet_proto::v1::builds_server::BuildsServer;
@@ -474,7 +474,9 @@ pub(crate) async fn open_raft(
     identities: &IdentityStore,
     raft_id: u64,
 ) -> Result<Raft, ManagerError> {
-    let dialer = Dialer::new(identities.clone());
-    let opened = Raft::open(config.raft(raft_id), move |address| dialer.channel(address));
+    // Raft itself replaces connections that are silent.
+    let identities = identities.clone();
+    let dial = move |address| bulk_channel(address, &identities);
+    let opened = Raft::open(config.raft(raft_id), dial);
     Ok(opened.await?)
 }

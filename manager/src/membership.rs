@@ -236,6 +236,7 @@ fn first_cluster(
         schema: Cluster::SCHEMA,
         next_raft_id: FIRST_RAFT_ID + 1,
         incarnation: 0,
+        removals: 0,
         is_backup_key_shown: false,
         backup_key: None,
         returning: None,

@@ -21,6 +21,8 @@ pub enum Duty {
     BalancerSockets,
     /// Forwarding in the kernel for the ports and networks that have chosen it.
     KernelPath,
+    /// Keeping the proxy ready for the ports of the kernel path.
+    FallBack,
     /// Renewing the node's certificate.
     Renew,
     /// Serving Docker's API.
@@ -91,6 +93,12 @@ impl Duty {
                 "balancer-sockets",
                 "cannot hold the balancer's listening sockets, so connections are refused if the balancer dies",
                 "check the daemon's limit of open files, and restart the daemon (systemctl restart swarmlet)",
+            ],
+            Self::FallBack => [
+                Impairment::FALL_BACK,
+                "loses the clients of a port whenever the proxy takes over from the kernel path, as during a canary",
+                "open the port to all addresses in the host's firewall (ufw, firewalld, nftables); the kernel path \
+                 already lets these clients in",
             ],
             Self::KernelPath => [
                 Impairment::KERNEL_PATH,

@@ -9,10 +9,11 @@ use std::time::Duration;
 use swarmlet_core::diagnosis::{DescriptorUse, DiskSpace, Observation};
 use swarmlet_core::model::DiskUser;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::Watched;
+use crate::beat;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// Interval of the checks. A runaway log can write a gigabyte in ten seconds.
@@ -46,19 +47,14 @@ impl Host {
             engine_known: false,
         };
         tokio::spawn(async move {
-            let mut clock = tokio::time::interval(INTERVAL);
-            clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    _ = clock.tick() => {}
-                }
                 let before = sender.borrow().clone();
                 let now = tokio::select! {
                     () = stop.cancelled() => return,
                     now = host.look(before) => now,
                 };
                 sender.send_replace(now);
+                beat::next(INTERVAL).await;
             }
         });
         receiver
@@ -78,6 +74,7 @@ impl Host {
         }
         Observation {
             failing: Vec::new(),
+            tried: None,
             disks,
             descriptors,
             engine,
@@ -208,6 +205,7 @@ mod tests {
     fn a_disk_is_looked_at_once() {
         let dir = tempfile::tempdir().unwrap();
         let watched = Watched {
+            failed_nodes: watch::Sender::default(),
             alarms: crate::Alarms::default(),
             disks: vec![
                 (DiskUser::State, dir.path().to_owned()),

@@ -23,21 +23,24 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use swarmlet_core::diagnosis::{self, Failing, Observation, Peer, ProbedPort};
-use swarmlet_core::model::{DiskUser, NodeId, NodeProblem, Place, Problem, RuntimeKind};
+use swarmlet_core::model::{
+    DiskUser, NodeId, NodeProblem, Place, Problem, ProblemKind, RuntimeKind,
+};
 use swarmlet_proto::clock;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::host::Host;
 pub(crate) use self::probe::answer;
-use self::targets::{Target, Targets};
+use self::targets::{Interest, TICK, Target, Targets};
 use crate::alarm::Alarms;
+use crate::beat;
 use crate::connection::Connection;
 use crate::runtime::Runtime;
 
-/// Interval for starting connection attempts and combining their results.
-const TICK: Duration = Duration::from_millis(250);
+/// Interval of the attempts that have no special reason. Managers have two beats in this time.
+const BEAT: Duration = Duration::from_secs(1);
 
 /// Maximum number of waiting results. Far fewer attempts are started per tick.
 const RESULTS: usize = 256;
@@ -52,6 +55,8 @@ pub struct Watched {
     pub processes: Vec<(String, Arc<AtomicU32>)>,
     /// What the daemon cannot do.
     pub alarms: Alarms,
+    /// Announces the ids of the nodes to which traffic has failed. Their ports are tried at once.
+    pub failed_nodes: watch::Sender<Vec<String>>,
 }
 
 /// What a manager has reported about the cluster.
@@ -87,6 +92,7 @@ impl Seen {
         let own = |seen: &Self| diagnosis::own(&seen.host, kind);
         let (one, two) = (own(self), own(other));
         self.failing == other.failing
+            && self.host.tried == other.host.tried
             && one.len() == two.len()
             && one.iter().zip(&two).all(|(one, two)| one.is_same(two))
     }
@@ -149,17 +155,45 @@ impl Watcher {
         (watcher, views)
     }
 
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        let host = Host::start(self.runtime.clone(), self.watched.clone(), stop.clone());
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut host = Host::start(self.runtime.clone(), self.watched.clone(), stop.clone());
         let mounts = mounts::start(self.runtime.clone(), self.own.node.clone(), stop.clone());
         let (results, mut finished) = mpsc::channel(RESULTS);
         let mut targets = Targets::default();
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut failed_nodes = self.watched.failed_nodes.subscribe();
+        let (mut beat_at, mut tick_at) = (Instant::now(), Instant::now());
+        let mut named = BTreeSet::new();
+        self.told.mark_changed();
         loop {
+            let mut due = Vec::new();
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = tick.tick() => {}
+                () = sleep_until(beat_at) => {
+                    due = targets.in_turn(Instant::now());
+                    beat_at = beat::next(if self.is_manager() { BEAT / 2 } else { BEAT }).deadline();
+                    if tick_at < Instant::now() {
+                        tick_at = Instant::now() + TICK;
+                    }
+                }
+                () = sleep_until(tick_at), if targets.has_urgent(Instant::now()) => {
+                    due = targets.urgent(Instant::now());
+                    tick_at = Instant::now() + TICK;
+                }
+                Ok(()) = host.changed() => {}
+                Ok(()) = self.told.changed() => {
+                    targets.replace(self.wanted());
+                    // What one node has found may concern this one, too.
+                    let before = std::mem::replace(&mut named, self.named());
+                    targets.doubt(|it| before.contains(&it.node) != named.contains(&it.node));
+                }
+                Ok(()) = self.session.changed() => {
+                    targets.replace(self.wanted());
+                    targets.doubt(|it| it.port == ProbedPort::Cluster);
+                }
+                Ok(()) = failed_nodes.changed() => {
+                    let failed = failed_nodes.borrow();
+                    targets.doubt(|it| failed.iter().any(|id| id == it.node.as_str()));
+                }
                 Some(result) = finished.recv() => {
                     let probe::Finished { target, begun, outcome } = result;
                     if !targets.finished(&target, begun, outcome) {
@@ -168,18 +202,55 @@ impl Watcher {
                 }
             }
             let now = Instant::now();
-            targets.replace(self.wanted());
-            for target in targets.due(now) {
-                probe::begin(target, results.clone());
+            for target in due {
+                probe::begin(target, now, results.clone());
             }
             let mut seen = host.borrow().clone();
+            seen.tried = Some(targets.tried(self.silent(), now));
             seen.disks.extend_from_slice(&mounts.borrow());
             self.publish(&targets, seen, now);
         }
     }
 
+    fn is_manager(&self) -> bool {
+        self.session.borrow().raft_id.is_some_and(|id| id != 0)
+    }
+
+    /// The nodes whose ports are the subject of a problem.
+    fn named(&self) -> BTreeSet<NodeId> {
+        let subject = |found: &NodeProblem| match &found.problem.kind {
+            ProblemKind::Closed { to, .. } => Some(to.node.clone()),
+            ProblemKind::CutOff { .. } | ProblemKind::Silent => Some(found.at.node.clone()),
+            _ => None,
+        };
+        self.told
+            .borrow()
+            .problems
+            .iter()
+            .filter_map(subject)
+            .collect()
+    }
+
+    fn silent(&self) -> BTreeSet<NodeId> {
+        let told = self.told.borrow();
+        let silent = told.peers.iter().filter(|peer| peer.is_silent);
+        silent.map(|peer| peer.place.node.clone()).collect()
+    }
+
+    /// Returns the ports to try, each with its reason.
+    fn wanted(&self) -> Vec<(Target, Interest)> {
+        let (ports, is_manager) = (self.ports(), self.is_manager());
+        let silent = self.silent();
+        let with_interest = |target: Target| match target.port {
+            _ if silent.contains(&target.node) => (target, Interest::SilentNode),
+            ProbedPort::Cluster if is_manager => (target, Interest::BetweenManagers),
+            _ => (target, Interest::Usual),
+        };
+        ports.into_iter().map(with_interest).collect()
+    }
+
     /// Returns the ports to try: those from the managers, or otherwise those of the known managers.
-    fn wanted(&self) -> Vec<Target> {
+    fn ports(&self) -> Vec<Target> {
         let told = self.told.borrow();
         let mut wanted = Vec::new();
         for peer in &told.peers {

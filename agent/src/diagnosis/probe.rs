@@ -26,9 +26,8 @@ pub(super) struct Finished {
 }
 
 /// Starts an attempt in its own task, which ends after one second at the latest.
-pub(super) fn begin(target: Target, results: mpsc::Sender<Finished>) {
+pub(super) fn begin(target: Target, begun: Instant, results: mpsc::Sender<Finished>) {
     tokio::spawn(async move {
-        let begun = Instant::now();
         let connected = timeout(DEADLINE, TcpStream::connect(target.address)).await;
         let outcome = match connected {
             Ok(Ok(stream)) => {

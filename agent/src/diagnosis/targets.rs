@@ -1,54 +1,80 @@
-//! Schedules the connection attempts: often enough to detect a closed port within seconds, but with a limited number
-//! of attempts per second, however many nodes there are.
+//! Schedules the connection attempts. An idle node makes the same few each second, however many nodes there are.
 //!
-//! ```text
-//!            answered                    no answer for 250 ms, or refused
-//!   healthy ─────────▶ healthy   healthy ────────────────────────────────▶ suspect
-//!   every 500 ms                 suspect: every 250 ms, until one attempt is answered
-//! ```
+//! Each node goes through all ports in its own random order, as in SWIM. So every port gets about one attempt a second
+//! from some node, at any size of the cluster.
+//!
+//! | a port that | is tried |
+//! |---|---|
+//! | answers | in turn: [`IN_TURN`] such ports in each beat |
+//! | has failed for long, or is of a silent node, or connects two managers | in a second turn of the same speed |
+//! | is new, or [doubted](Targets::doubt) | at once |
+//! | has begun to fail | in each [`TICK`], for the time of [`HURRY`] |
+//!
+//! Ports seldom change alone. A change puts the other ports of that node in doubt, and two of other nodes. A change
+//! of all ports is therefore found in a few steps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swarmlet_core::diagnosis::{Failing, ProbedPort};
+use swarmlet_core::diagnosis::{Failing, ProbedPort, SUSPECT};
 use swarmlet_core::model::{Closed, NodeId};
 use tokio::time::Instant;
 
-/// Maximum number of attempts started per tick. Four ticks per second make 64 attempts per second. With more nodes
-/// than that, each node is tried less often.
+use crate::random::random;
+
+/// Maximum number of urgent attempts in a tick.
 const BUDGET: usize = 16;
 
 /// Maximum share of these attempts for ports that do not answer. Hosts that are gone must not prevent the other hosts
 /// from being tried.
 const SUSPECT_BUDGET: usize = 8;
 
-/// Pause between two attempts at a port that answers.
-const HEALTHY: Duration = Duration::from_millis(500);
+/// An attempt costs the two nodes five packets.
+const IN_TURN: usize = 2;
+
+/// Longer than a port must fail until it counts as closed.
+const HURRY: Duration = Duration::from_secs(5);
 
 /// Pause between two attempts at a port that does not answer. About a dozen attempts fit into the time after which a
 /// port counts as closed. So even a network that loses a third of its packets answers one of them.
-const SUSPECT: Duration = Duration::from_millis(250);
+pub(super) const TICK: Duration = Duration::from_millis(250);
 
 /// How long a rejection also explains attempts without an answer. A firewall such as firewalld rejects about one
 /// attempt per second and drops the others. Each change of the reason would go through the managers' log.
 const REJECTION_LASTS: Duration = Duration::from_secs(10);
 
 /// A port of another node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
     pub(crate) node: NodeId,
     pub(crate) port: ProbedPort,
     pub(crate) address: SocketAddr,
 }
 
+/// Why a port is tried.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Interest {
+    #[default]
+    Usual,
+    /// Raft depends on it.
+    BetweenManagers,
+    /// The leader waits for the result.
+    SilentNode,
+}
+
 /// All ports and their status.
 #[derive(Debug, Default)]
-pub(super) struct Targets(Vec<Entry>);
+pub(super) struct Targets(BTreeMap<Target, Entry>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entry {
-    target: Target,
+    interest: Interest,
+    /// Orders ports that have waited equally long.
+    lot: u64,
+    is_doubted: bool,
+    /// Start of the first attempt. Earlier ones belong to a former entry of this port.
+    first: Option<Instant>,
     /// Start of the last attempt.
     begun: Option<Instant>,
     /// Start of the latest attempt that was answered.
@@ -76,72 +102,110 @@ impl Entry {
         self.failing.replace(failing) != Some(failing)
     }
 
+    /// Whether its attempts have begun to fail, or the last one has no answer yet.
     fn is_suspect(&self, now: Instant) -> bool {
-        // An attempt has been waiting for longer than an answer takes.
-        let waits = self.begun > self.answered
-            && self
-                .begun
-                .is_some_and(|begun| now.saturating_duration_since(begun) >= SUSPECT);
-        self.failing.is_some() || waits
+        match self.failing {
+            Some((since, _)) => now < since + HURRY,
+            None => self.begun > self.answered,
+        }
     }
 
-    fn is_due(&self, now: Instant) -> bool {
-        let pause = if self.is_suspect(now) {
-            SUSPECT
-        } else {
-            HEALTHY
-        };
-        self.begun
-            .is_none_or(|begun| now.saturating_duration_since(begun) >= pause)
+    fn is_urgent(&self, now: Instant) -> bool {
+        self.is_doubted || self.is_suspect(now)
+    }
+
+    fn is_watched(&self) -> bool {
+        self.failing.is_some() || self.interest != Interest::Usual
+    }
+
+    /// Whether [`Targets::failing`] tells the truth about it.
+    fn is_known(&self, now: Instant) -> bool {
+        self.failing
+            .map_or(self.answered.is_some(), |(since, _)| since + SUSPECT <= now)
+    }
+
+    fn begin(&mut self, now: Instant) {
+        (self.begun, self.is_doubted) = (Some(now), false);
+        self.first.get_or_insert(now);
     }
 }
 
 impl Targets {
-    /// Replaces the list of ports. The status of ports that remain is kept.
-    pub(super) fn replace(&mut self, wanted: Vec<Target>) {
-        let same = |entry: &Entry, target: &Target| entry.target == *target;
-        if self.0.len() == wanted.len() && self.0.iter().all(|entry| wanted.contains(&entry.target))
-        {
-            return;
-        }
-        self.0
-            .retain(|entry| wanted.iter().any(|target| same(entry, target)));
-        for target in wanted {
-            if !self.0.iter().any(|entry| same(entry, &target)) {
-                self.0.push(Entry {
-                    target,
-                    begun: None,
-                    answered: None,
-                    failing: None,
-                    rejected: None,
-                });
-            }
+    /// Replaces the list of ports. A port keeps its status unless its node has fallen silent or has returned.
+    pub(super) fn replace(&mut self, wanted: impl IntoIterator<Item = (Target, Interest)>) {
+        let mut known = std::mem::take(&mut self.0);
+        for (target, interest) in wanted {
+            let is_silent = |interest| interest == Interest::SilentNode;
+            let kept = known
+                .remove(&target)
+                .filter(|it| is_silent(it.interest) == is_silent(interest));
+            let entry = kept.unwrap_or_else(|| Entry {
+                lot: random(),
+                is_doubted: true,
+                ..Entry::default()
+            });
+            self.0.insert(target, Entry { interest, ..entry });
         }
     }
 
-    /// Returns the ports to try now, starting with those that have waited longest.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<Target> {
-        let mut order: Vec<usize> = (0..self.0.len())
-            .filter(|&index| self.0[index].is_due(now))
-            .collect();
-        order.sort_by_key(|&index| self.0[index].begun);
-        let mut suspects = 0;
-        let mut due = Vec::new();
-        for index in order {
-            if due.len() == BUDGET {
-                break;
-            }
-            let entry = &mut self.0[index];
-            if entry.is_suspect(now) {
-                if suspects == SUSPECT_BUDGET {
-                    continue;
-                }
-                suspects += 1;
-            }
-            entry.begun = Some(now);
-            due.push(entry.target.clone());
+    /// Tries these ports out of turn.
+    pub(super) fn doubt(&mut self, is_meant: impl Fn(&Target) -> bool) {
+        for (target, entry) in &mut self.0 {
+            entry.is_doubted |= is_meant(target);
         }
+    }
+
+    /// Whether [`Self::urgent`] must be called in each tick.
+    pub(super) fn has_urgent(&self, now: Instant) -> bool {
+        self.0.values().any(|entry| entry.is_urgent(now))
+    }
+
+    /// Returns the ports to try in this tick, starting with those that have waited longest.
+    pub(super) fn urgent(&mut self, now: Instant) -> Vec<Target> {
+        let has_rested = |entry: &Entry| entry.begun.is_none_or(|at| at + TICK / 2 <= now);
+        let mut due = self.begin(SUSPECT_BUDGET, now, |it| {
+            it.is_suspect(now) && has_rested(it)
+        });
+        due.extend(self.begin(BUDGET - due.len(), now, |it| {
+            it.is_doubted && has_rested(it)
+        }));
         due
+    }
+
+    /// Returns the ports to try in this beat.
+    pub(super) fn in_turn(&mut self, now: Instant) -> Vec<Target> {
+        let mut due = self.begin(IN_TURN, now, |it| it.is_watched() && !it.is_urgent(now));
+        due.extend(self.begin(IN_TURN, now, |it| !it.is_watched() && !it.is_urgent(now)));
+        due
+    }
+
+    fn begin(
+        &mut self,
+        count: usize,
+        now: Instant,
+        is_meant: impl Fn(&Entry) -> bool,
+    ) -> Vec<Target> {
+        let begin = |(target, entry): (&Target, &mut Entry)| {
+            entry.begin(now);
+            target.clone()
+        };
+        self.oldest(count, is_meant)
+            .into_iter()
+            .map(begin)
+            .collect()
+    }
+
+    fn oldest(
+        &mut self,
+        count: usize,
+        is_meant: impl Fn(&Entry) -> bool,
+    ) -> Vec<(&Target, &mut Entry)> {
+        let mut found: Vec<_> = self.0.iter_mut().filter(|(_, it)| is_meant(it)).collect();
+        if found.len() > count {
+            found.select_nth_unstable_by_key(count, |(_, it)| (it.begun, it.lot));
+            found.truncate(count);
+        }
+        found
     }
 
     /// Records the result of an attempt. Returns whether it changes anything.
@@ -151,10 +215,12 @@ impl Targets {
         begun: Instant,
         outcome: Result<(), Closed>,
     ) -> bool {
-        let Some(entry) = self.0.iter_mut().find(|entry| entry.target == *target) else {
+        let entry = self.0.get_mut(target);
+        let Some(entry) = entry.filter(|it| it.first.is_some_and(|first| first <= begun)) else {
             return false;
         };
-        match outcome {
+        let (was_failing, was_answered) = (entry.failing.is_some(), entry.answered.is_some());
+        let has_changed = match outcome {
             Ok(()) => {
                 entry.answered = entry.answered.max(Some(begun));
                 entry.failing.take().is_some()
@@ -162,16 +228,35 @@ impl Targets {
             // A later attempt was answered.
             Err(_) if entry.answered > Some(begun) => false,
             Err(found) => entry.fail(begun, found),
+        };
+        if has_changed {
+            self.doubt(|other| other.node == target.node && other != target);
+            for (_, alike) in self.oldest(2, |it| {
+                !it.is_doubted && it.failing.is_some() == was_failing
+            }) {
+                alike.is_doubted = true;
+            }
         }
+        has_changed || (outcome.is_ok() && !was_answered)
+    }
+
+    /// Returns the silent nodes whose ports all have a result.
+    pub(super) fn tried(&self, mut silent: BTreeSet<NodeId>, now: Instant) -> BTreeSet<NodeId> {
+        for (target, entry) in &self.0 {
+            if entry.interest != Interest::SilentNode || !entry.is_known(now) {
+                silent.remove(&target.node);
+            }
+        }
+        silent
     }
 
     /// Returns the ports that have not answered for at least `least`, and since when.
     pub(super) fn failing(&self, now: Instant, least: Duration) -> Vec<(Failing, Instant)> {
-        let failing = |entry: &Entry| {
+        let failing = |(target, entry): (&Target, &Entry)| {
             let (since, found) = entry.failing?;
             let failing = Failing {
-                node: entry.target.node.clone(),
-                port: entry.target.port,
+                node: target.node.clone(),
+                port: target.port,
                 found,
                 lasting: Duration::ZERO,
             };
@@ -183,185 +268,12 @@ impl Targets {
 
     /// Returns the addresses of managers that do not answer.
     pub(super) fn suspects(&self) -> BTreeSet<SocketAddr> {
-        let suspects = self
-            .0
-            .iter()
-            .filter(|entry| entry.target.port == ProbedPort::Cluster && entry.failing.is_some());
-        suspects.map(|entry| entry.target.address).collect()
+        let suspects = self.0.iter().filter(|(target, entry)| {
+            target.port == ProbedPort::Cluster && entry.failing.is_some()
+        });
+        suspects.map(|(target, _)| target.address).collect()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn target(number: u8) -> Target {
-        Target {
-            node: NodeId::from_random(number.into()),
-            port: ProbedPort::Tasks,
-            address: SocketAddr::from(([10, 0, 0, number], 29_999)),
-        }
-    }
-
-    /// Runs the schedule for some seconds. `answers` receives the start of an attempt in milliseconds, and returns
-    /// its duration and result. Returns the start times of all attempts.
-    fn run(
-        targets: &mut Targets,
-        start: Instant,
-        milliseconds: std::ops::Range<u64>,
-        answers: impl Fn(&Target, u64) -> (u64, Result<(), Closed>),
-    ) -> Vec<(u64, Target)> {
-        let mut attempts = Vec::new();
-        let mut pending: Vec<(u64, Target, u64, Result<(), Closed>)> = Vec::new();
-        for now in milliseconds.step_by(250) {
-            let moment = start + Duration::from_millis(now);
-            pending.retain(|(end, target, begun, outcome)| {
-                if *end > now {
-                    return true;
-                }
-                let begun = start + Duration::from_millis(*begun);
-                targets.finished(target, begun, *outcome);
-                false
-            });
-            for target in targets.due(moment) {
-                let (takes, outcome) = answers(&target, now);
-                pending.push((now + takes, target.clone(), now, outcome));
-                attempts.push((now, target));
-            }
-        }
-        attempts
-    }
-
-    #[test]
-    fn a_port_that_falls_silent_is_suspected_at_once_and_known_within_three_and_a_half_seconds() {
-        let start = Instant::now();
-        let at = |milliseconds| start + Duration::from_millis(milliseconds);
-        let mut targets = Targets::default();
-        targets.replace(vec![target(1)]);
-        let closed = |_: &Target, now| match now {
-            0..2100 => (1, Ok(())),
-            _ => (1000, Err(Closed::Dropped)),
-        };
-        let attempts = run(&mut targets, start, 0..6001, closed);
-        let healthy = attempts.iter().filter(|(now, _)| *now < 2100).count();
-        assert_eq!(healthy, 5, "every half second");
-        let later = attempts.iter().filter(|(now, _)| *now > 3000).count();
-        assert_eq!(later, 12, "every quarter second");
-        let least = swarmlet_core::diagnosis::FAILING;
-        assert!(targets.failing(at(5499), least).is_empty());
-        let failing = targets.failing(at(5500), least);
-        assert_eq!(failing.len(), 1);
-        assert_eq!(failing[0].1, at(2500), "since the first failed attempt");
-
-        let open = |_: &Target, _| (1, Ok(()));
-        run(&mut targets, start, 6250..7000, open);
-        assert!(targets.failing(at(7000), Duration::ZERO).is_empty());
-    }
-
-    #[test]
-    fn a_firewall_that_rejects_only_some_attempts_has_one_reason() {
-        let start = Instant::now();
-        let mut targets = Targets::default();
-        targets.replace(vec![target(1)]);
-        let mut is_news = |second, found| {
-            targets.finished(&target(1), start + Duration::from_secs(second), Err(found))
-        };
-        assert!(is_news(0, Closed::Unreachable));
-        assert!(!is_news(1, Closed::Dropped));
-        assert!(!is_news(2, Closed::Unreachable));
-        assert!(is_news(3, Closed::Refused));
-        assert!(!is_news(12, Closed::Dropped));
-        assert!(is_news(13, Closed::Dropped), "the rejections have ended");
-    }
-
-    #[test]
-    fn one_lost_packet_is_no_closed_port() {
-        let start = Instant::now();
-        let mut targets = Targets::default();
-        targets.replace(vec![target(1)]);
-        let lossy = |_: &Target, now: u64| {
-            if now.is_multiple_of(1000) {
-                (1000, Err(Closed::Dropped))
-            } else {
-                (1, Ok(()))
-            }
-        };
-        run(&mut targets, start, 0..60_000, lossy);
-        let now = start + Duration::from_secs(60);
-        assert!(targets.failing(now, Duration::from_secs(1)).is_empty());
-    }
-
-    #[test]
-    fn a_thousand_nodes_cost_no_more_than_the_budget_and_each_gets_its_turn() {
-        let start = Instant::now();
-        let mut targets = Targets::default();
-        let many: Vec<Target> = (0..1000_u32)
-            .map(|number| Target {
-                node: NodeId::from_random(number.into()),
-                address: SocketAddr::from((number.to_be_bytes(), 29_999)),
-                ..target(1)
-            })
-            .collect();
-        targets.replace(many.clone());
-        let half_dead = |target: &Target, _| match target.address.ip() {
-            std::net::IpAddr::V4(ip) if ip.to_bits().is_multiple_of(2) => (1, Ok(())),
-            _ => (1000, Err(Closed::Dropped)),
-        };
-        let attempts = run(&mut targets, start, 0..60_000, half_dead);
-        assert!(attempts.len() <= 240 * BUDGET, "{}", attempts.len());
-        for target in many {
-            assert!(
-                attempts.iter().any(|(_, tried)| *tried == target),
-                "{target:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn how_soon_a_closed_port_is_known_depends_on_how_many_are_tried() {
-        for (nodes, managers, bound) in [(5, 5, 3.5), (30, 5, 3.75), (80, 5, 4.5), (1000, 5, 19.0)]
-        {
-            let target = |number: u32, port| Target {
-                node: NodeId::from_random(number.into()),
-                port,
-                address: SocketAddr::from((number.to_be_bytes(), 2377)),
-            };
-            let tasks = (1..nodes).map(|number| target(number, ProbedPort::Tasks));
-            let cluster = (1..managers).map(|number| target(number, ProbedPort::Cluster));
-            let all: Vec<Target> = tasks.chain(cluster).collect();
-            let start = Instant::now();
-            let mut worst = Duration::ZERO;
-            // Ports from the whole list, at times that do not match the schedule.
-            for (round, closed) in (0..).zip(all.iter().step_by(all.len() / 4)) {
-                let mut targets = Targets::default();
-                targets.replace(all.clone());
-                let from = 30_000 + 130 * round;
-                let way = |tried: &Target, now| match tried == closed && now >= from {
-                    true => (1000, Err(Closed::Dropped)),
-                    false => (1, Ok(())),
-                };
-                run(&mut targets, start, 0..from + 25_000, way);
-                let now = start + Duration::from_millis(from + 25_000);
-                let failing = targets.failing(now, Duration::ZERO);
-                assert_eq!(failing.len(), 1, "{nodes} nodes");
-                let since = failing[0].1 - (start + Duration::from_millis(from));
-                worst = worst.max(since + swarmlet_core::diagnosis::FAILING);
-            }
-            let known = worst.as_secs_f64();
-            assert!(known <= bound, "{nodes} nodes: known after {known} s");
-        }
-    }
-
-    #[test]
-    fn what_is_known_of_a_port_outlives_a_change_of_the_others() {
-        let start = Instant::now();
-        let mut targets = Targets::default();
-        targets.replace(vec![target(1)]);
-        targets.finished(&target(1), start, Err(Closed::Refused));
-        targets.replace(vec![target(2), target(1)]);
-        assert_eq!(targets.failing(start, Duration::ZERO).len(), 1);
-        targets.replace(vec![target(2)]);
-        assert!(targets.failing(start, Duration::ZERO).is_empty());
-        assert!(!targets.finished(&target(1), start, Err(Closed::Refused)));
-    }
-}
+mod tests;

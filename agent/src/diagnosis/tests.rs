@@ -80,6 +80,7 @@ async fn ports_that_answer_are_no_news_and_others_are_observed_until_they_do() {
     let closed = closed_port().await;
     let mut fixture = Fixture::start(FakeRuntime::new(), Watched::default(), Vec::new());
     let peer = |number, probe_port| Peer {
+        is_silent: false,
         place: place(number),
         probe_port,
         relay_port: 0,
@@ -117,6 +118,7 @@ async fn without_a_session_a_silent_manager_is_named_and_with_one_the_managers_w
     let mut fixture = Fixture::start(FakeRuntime::new(), Watched::default(), Vec::new());
     fixture.told.send_modify(|told| {
         told.peers = vec![Peer {
+            is_silent: false,
             place: place(2),
             probe_port: 0,
             relay_port: 0,

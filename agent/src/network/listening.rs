@@ -17,6 +17,7 @@ use super::pace::Pace;
 use super::reach::{Prober, Target};
 use super::sockets::{self, Socket, Sockets};
 use crate::alarm::{Alarm, Duty};
+use crate::beat;
 
 /// A task reports no more ports. With more, all ports count as open.
 const MAX_PORTS: usize = 64;
@@ -155,7 +156,7 @@ async fn run(subject: Subject, reports: mpsc::Sender<Listening>) {
         if known != before && reports.send(known.clone()).await.is_err() {
             return;
         }
-        sleep(match subject.place {
+        beat::next(match subject.place {
             Place::Host if !prober.is_waiting() => HOST_INTERVAL,
             Place::Bridge if !prober.is_waiting() => RARELY,
             _ => history.interval(Instant::now()),

@@ -12,6 +12,7 @@ use tonic::Streaming;
 
 use super::Session;
 use super::link::{Link, SessionError, part};
+use crate::beat;
 use crate::host_use::Meter;
 use crate::routing::SinkReport;
 use crate::task_use::Readings;
@@ -102,11 +103,10 @@ pub(super) async fn send_heartbeats(
     interval: Duration,
     farewell: &CancellationToken,
 ) -> SessionError {
-    let mut beats = tokio::time::interval_at(Instant::now() + interval, interval);
     // The first heartbeat compares with this moment.
     let mut meter = Meter::start();
     loop {
-        beats.tick().await;
+        beat::next(interval).await;
         if farewell.is_cancelled() {
             // The farewell is the last message.
             return std::future::pending().await;

@@ -32,12 +32,13 @@ pub(crate) struct NetworkCreateArgs {
     /// address pool]
     #[arg(long, value_name = "CIDR")]
     pub(crate) subnet: Option<Cidr>,
-    /// How connections between containers are forwarded; kernel does not encrypt them between nodes
+    /// How connections between containers are forwarded; auto uses the kernel within a node, and kernel also between
+    /// nodes, without encryption
     #[arg(
         long,
         value_name = "MODE",
-        default_value_t,
-        value_parser = PossibleValuesParser::new(["proxy", "kernel"]).try_map(|text| text.parse::<Forward>())
+        default_value_t = Forward::Auto,
+        value_parser = PossibleValuesParser::new(["auto", "proxy", "kernel"]).try_map(|text| text.parse::<Forward>())
     )]
     pub(crate) forward: Forward,
     /// Label of the network

@@ -285,7 +285,16 @@ fn removal(service: &Service) -> v1::RemoveServiceRequest {
 async fn put_networks(stack: &Stack, client: &Client) -> Result<Vec<v1::CreateNetworkRequest>> {
     let existing = client.networks(None).await?;
     let existing: Vec<_> = existing.iter().map(|one| &one.spec).collect();
-    let compared = networks::compare(&stack.networks, &existing)?;
+    let mut wanted = stack.networks.clone();
+    for spec in wanted
+        .iter_mut()
+        .filter(|it| !stack.with_forward.contains(&it.name))
+    {
+        spec.forward = swarmlet_core::networks::unstated_forward(
+            existing.iter().copied().find(|it| it.name == spec.name),
+        );
+    }
+    let compared = networks::compare(&wanted, &existing)?;
     for warning in &compared.warnings {
         eprintln!("warning: {warning}");
     }

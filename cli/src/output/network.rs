@@ -146,6 +146,8 @@ impl fmt::Display for InspectedNetwork {
         }
         if network.spec.forward == Forward::Kernel {
             writeln!(f, "Forward:   kernel (not encrypted between nodes)")?;
+        } else if network.spec.forward == Forward::Auto {
+            writeln!(f, "Forward:   auto")?;
         }
         if services.is_empty() {
             return writeln!(f, "Services:  none");

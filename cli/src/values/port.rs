@@ -196,9 +196,7 @@ fn balancer_option(port: &mut PortSpec, key: &str, value: &str) -> Result<bool, 
     match key {
         "proxy-protocol" => port.proxy_protocol = Some(proxy_protocol(value)?),
         "forward" => {
-            port.options.forward = value
-                .parse::<Forward>()
-                .map_err(|error| error.to_string())?;
+            port.options.forward = Forward::of_port(value).map_err(|error| error.to_string())?;
         }
         "accept-proxy" => {
             let network = value
@@ -490,7 +488,7 @@ mod tests {
             ),
             (
                 "80:80,forward=kernal",
-                "invalid forward value \"kernal\": expected kernel or proxy",
+                "invalid forward value \"kernal\": expected kernel or proxy, or auto for a network",
             ),
             ("80:80,path=", "empty path: expected one such as /api, or /"),
             ("80:80,", "invalid field: : expected KEY=VALUE"),

@@ -140,6 +140,14 @@ impl<'a> Definitions<'a> {
         self.names.contains(name)
     }
 
+    /// The names of the networks with [`FORWARD`].
+    pub(crate) fn with_forward(&self) -> BTreeSet<String> {
+        let chosen = self
+            .own(Kind::Network)
+            .filter(|it| !it.item.path.is_empty() && it.item.find(FORWARD).is_some());
+        chosen.map(|it| it.name.clone()).collect()
+    }
+
     /// The networks to create. As in Compose, the settings of the others do not matter.
     pub(crate) fn networks(&self) -> Vec<NetworkSpec> {
         let mut specs: Vec<NetworkSpec> = Vec::new();

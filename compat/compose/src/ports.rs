@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use swarmlet_core::guards;
 use swarmlet_core::model::{
-    EngineNetwork, OptionKind, PortMode, PortRoute, PortSpec, PortTls, Protocol, RouteOption,
-    ServiceSpec,
+    EngineNetwork, Forward, OptionKind, PortMode, PortRoute, PortSpec, PortTls, Protocol,
+    RouteOption, ServiceSpec,
 };
 
 use crate::definitions::Kind;
@@ -216,7 +216,7 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
                 template.options.accept_proxy =
                     networks.filter_map(|one| one.parsed(str::parse)).collect();
             }
-            "x-forward" => template.options.forward = field.parsed(str::parse)?,
+            "x-forward" => template.options.forward = field.parsed(Forward::of_port)?,
             "name" | "app_protocol" => {}
             key => match key.strip_prefix("x-").and_then(RouteOption::named) {
                 Some(row) => option(row, &field, project, &mut template.options.route)?,

@@ -37,6 +37,8 @@ pub struct Stack {
     pub directory: PathBuf,
     /// The networks to create.
     pub networks: Vec<NetworkSpec>,
+    /// The networks whose `forward` is from the file. That of the others depends on whether they exist.
+    pub with_forward: BTreeSet<String>,
     /// The secrets to create.
     pub secrets: Vec<FileSpec>,
     /// The configs to create.
@@ -394,6 +396,7 @@ fn translate(services: &[Item<'_>], project: &Project<'_>) -> (Stack, Vec<(Strin
     configs.extend(shipped.files.into_values());
     let stack = Stack {
         networks: definitions.networks(),
+        with_forward: definitions.with_forward(),
         secrets: stored(Kind::Secret, FileKind::Secret),
         configs,
         name: project.name.clone(),

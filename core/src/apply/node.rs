@@ -225,6 +225,13 @@ pub(super) fn remove(state: &mut State, change: Change, id: &NodeId) -> Outcome 
     changed.extend(volume::keep_hostname(state, change, &node));
     state.nodes.remove(id);
     state.node_volumes.remove(id);
+    if let Some(cluster) = state
+        .cluster
+        .as_mut()
+        .filter(|it| it.key_generation().is_some())
+    {
+        Arc::make_mut(cluster).removals += 1;
+    }
     changed.extend(volume_report::adopt(state, change));
     Ok(changed)
 }

@@ -41,6 +41,9 @@ pub struct Cluster {
     /// Zero at first. Each disaster recovery ([`recovery`](crate::recovery)) sets a greater number, so that a node
     /// with a smaller one has an outdated state.
     pub incarnation: u64,
+    /// How many nodes were removed since schema 3. Each removal changes the key of the kernel path.
+    #[serde(skip)]
+    pub removals: u64,
     /// Whether a user has seen the key that opens the cluster's backups.
     #[serde(skip)]
     pub is_backup_key_shown: bool,
@@ -59,6 +62,13 @@ impl Cluster {
     /// The schema of a state that has only seen log entries of format 1. That release called its schema 1, like the next
     /// one, but had other rules.
     pub const FORMAT_1: u32 = 0;
+
+    /// What the key of the kernel path depends on. A restore takes `removals` back, but has a new incarnation. `None`
+    /// while a manager may run a version whose key never changes.
+    #[must_use]
+    pub fn key_generation(&self) -> Option<[u64; 2]> {
+        (self.schema >= 3).then_some([self.incarnation, self.removals])
+    }
 
     /// The join secret for a role.
     #[must_use]

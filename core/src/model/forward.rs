@@ -17,18 +17,29 @@ pub enum Forward {
     Proxy,
     /// The kernel forwards the packets of TCP over IPv4, without encryption. The processes carry what it cannot.
     Kernel,
+    /// Only for a network: the kernel if all tasks of a service are on the client's host, and otherwise the relay.
+    Auto,
 }
 
 /// A text that is no [`Forward`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid forward value {0:?}: expected kernel or proxy")]
+#[error("invalid forward value {0:?}: expected kernel or proxy, or auto for a network")]
 pub struct InvalidForward(String);
 
 impl Forward {
     /// The TCP port to which the kernel paths of the nodes send each other's connections.
     pub const KERNEL_PORT: u16 = 2373;
 
-    /// Whether this is the default, which is neither stored nor shown.
+    /// Reads the value of a published port.
+    ///
+    /// # Errors
+    /// It is neither `kernel` nor `proxy`.
+    pub fn of_port(text: &str) -> Result<Self, InvalidForward> {
+        let parsed = text.parse().ok().filter(|it| *it != Self::Auto);
+        parsed.ok_or_else(|| InvalidForward(text.to_owned()))
+    }
+
+    /// Whether this is the default of ports, which is neither stored nor shown.
     #[must_use]
     pub fn is_proxy(&self) -> bool {
         *self == Self::Proxy
@@ -46,6 +57,7 @@ impl fmt::Display for Forward {
         f.pad(match self {
             Self::Proxy => "proxy",
             Self::Kernel => "kernel",
+            Self::Auto => "auto",
         })
     }
 }
@@ -57,6 +69,7 @@ impl FromStr for Forward {
         match text {
             "proxy" => Ok(Self::Proxy),
             "kernel" => Ok(Self::Kernel),
+            "auto" => Ok(Self::Auto),
             _ => Err(InvalidForward(text.to_owned())),
         }
     }
@@ -174,7 +187,8 @@ mod tests {
 
     #[test]
     fn only_the_exact_texts_are_read() {
-        for forward in [Forward::Proxy, Forward::Kernel] {
+        Forward::of_port("auto").unwrap_err();
+        for forward in [Forward::Proxy, Forward::Kernel, Forward::Auto] {
             assert_eq!(forward.to_string().parse(), Ok(forward));
         }
         for text in ["", "kernal", "Kernel", "true"] {

@@ -112,6 +112,9 @@ impl Impairment {
     pub const NETWORK: &str = "network";
     /// The duty of a node that cannot use the kernel path.
     pub const KERNEL_PATH: &str = "kernel-path";
+
+    /// The duty of a node whose firewall keeps the clients of the kernel path from the proxy.
+    pub const FALL_BACK: &str = "fall-back";
 }
 
 /// Identifies a node for people.

@@ -54,6 +54,7 @@ pub fn service(
         cpu_limit(state, limit(spec))?;
     }
     crate::guards::admit(state, before, spec)?;
+    crate::fall_back::admit(state, before, spec)?;
     crate::volumes::check_drivers(state, before, spec)
 }
 

@@ -18,8 +18,8 @@ use std::fmt;
 
 use crate::command::Command;
 use crate::model::{
-    Cluster, DiskUser, LbPolicy, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, Origins,
-    ProblemKind, ServiceSpec, TaskStatus,
+    Cluster, DiskUser, Forward, LbPolicy, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState,
+    Origins, ProblemKind, ServiceSpec, TaskStatus,
 };
 use crate::state::State;
 use gate::Gate;
@@ -139,7 +139,7 @@ pub const FEATURES: &[Feature] = &[
         schema: 2,
         is_used: |asked| match asked {
             Asked::Service(spec) => spec.ports.iter().any(|it| !it.options.forward.is_proxy()),
-            Asked::Network(spec) => !spec.forward.is_proxy(),
+            Asked::Network(spec) => spec.forward == Forward::Kernel,
             _ => false,
         },
     },

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod endpoints;
+pub mod fall_back;
 pub mod guards;
 pub(crate) mod handover;
 pub mod networks;

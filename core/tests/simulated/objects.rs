@@ -78,6 +78,7 @@ pub(crate) fn cluster() -> Cluster {
         schema: Cluster::SCHEMA,
         next_raft_id: 1,
         incarnation: 0,
+        removals: 0,
         is_backup_key_shown: false,
         backup_key: None,
         returning: None,

@@ -48,6 +48,7 @@ pub(super) struct Owner {
     pub(super) reports: watch::Sender<SinkReport>,
     pub(super) condition: watch::Sender<Condition>,
     pub(super) pid: Arc<AtomicU32>,
+    pub(super) failed_hosts: watch::Sender<Vec<String>>,
     /// Raised while the listening process should have its own unit, and has none.
     pub(super) without_unit: Alarm,
     /// Raised while the listening process is outdated, and could not be replaced.
@@ -293,6 +294,9 @@ impl Owner {
         // An earlier summary with a later version would let the task stop under its connections.
         let relayed = self.relayed.borrow_and_update().version;
         let summary = link.summary().await?;
+        if !summary.failed_hosts.is_empty() {
+            self.failed_hosts.send_replace(summary.failed_hosts.clone());
+        }
         let forwarded = self.forwarded.borrow_and_update().clone();
         let errors = summary.port_errors.clone();
         let mut all = vec![summary];

@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use swarmlet_kernel_path::{FrontAddress, Report};
+use swarmlet_kernel_path::{Capacity, FrontAddress, Report};
 use swarmlet_lb::status::KernelPathStatus;
 use swarmlet_lb::table::EndpointState;
 
@@ -36,6 +36,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Time between two counts, and before a failed call is repeated.
 const LOOK: Duration = Duration::from_secs(1);
+
+/// The same without traffic.
+const LOOK_QUIET: Duration = Duration::from_secs(5);
 
 /// Time between two counts while a drain waits for connections. It adds to each step of an update.
 const LOOK_DRAINING: Duration = Duration::from_millis(200);
@@ -138,15 +141,23 @@ impl Driver {
         self.fault.fault.as_deref()
     }
 
+    /// The ports that work only while the kernel path carries them.
+    pub(super) fn firewalled(&self) -> &[u16] {
+        match &self.state {
+            State::Started(started) => &started.report.firewalled,
+            _ => &[],
+        }
+    }
+
     /// False on all nodes of a cluster that does not use the kernel path.
     pub(super) fn has_work(&self, tables: &Tables) -> bool {
-        tables.is_chosen() || self.status.is_some() || !matches!(self.state, State::Absent { .. })
+        tables.is_wanted() || self.status.is_some() || !matches!(self.state, State::Absent { .. })
     }
 
     /// Does what is due, and returns the time until the next step. A new `number` asks for a count.
     pub(super) fn step(&mut self, tables: &Tables, number: u64, now: Instant) -> Option<Duration> {
         let idle = match (&mut self.program, &mut self.state) {
-            (_, State::Absent { .. }) if !tables.is_chosen() => {
+            (_, State::Absent { .. }) if !tables.is_wanted() => {
                 (self.state, self.status, self.fault) = (State::ABSENT, None, Steady::default());
                 return None;
             }
@@ -162,7 +173,10 @@ impl Driver {
                     started.advance(&mut self.progress, now);
                     let (status, fault) = started.status();
                     self.status = Some(status);
-                    self.fault.note(fault, now);
+                    self.fault.note(
+                        fault.filter(|_| tables.is_chosen() || started.blind.is_some()),
+                        now,
+                    );
                 }
                 return Some(started.pause(now));
             }
@@ -183,7 +197,15 @@ impl Driver {
         }
         self.status = Some(status);
         self.fault.note(fault, now);
-        Some(LOOK)
+        // For `auto` alone, a kernel that has refused is asked again only after a change.
+        let is_refused = matches!(
+            self.state,
+            State::Absent {
+                refused: Some(_),
+                ..
+            }
+        );
+        (tables.is_chosen() || !is_refused || self.fault().is_some()).then_some(LOOK)
     }
 }
 
@@ -210,7 +232,11 @@ fn start(
     {
         return Err(Cause::Hold(Hold::Starting));
     }
-    let Err(error) = program.start() else {
+    let Err(error) = program.start(if tables.is_chosen() {
+        Capacity::Full
+    } else {
+        Capacity::Small
+    }) else {
         tracing::info!(adopted = is_left, "started the kernel path");
         return Ok(Box::new(Started {
             ledger: if is_left {
@@ -268,7 +294,7 @@ impl Started {
                 self.maintain_at = None;
             }
             (self.tables, self.planned) = (Some(tables.clone()), planned);
-            self.unchosen_since = (!tables.is_chosen()).then(|| self.unchosen_since.unwrap_or(now));
+            self.unchosen_since = (!tables.is_wanted()).then(|| self.unchosen_since.unwrap_or(now));
         }
         if is_due(self.maintain_at) {
             let pause = program.maintain();
@@ -289,7 +315,12 @@ impl Started {
             }
         }
         let is_awaited = !draining(&self.planned, &self.report).is_empty() && self.has_draining();
-        self.count_at = Some(now + if is_awaited { LOOK_DRAINING } else { LOOK });
+        let usual = if self.report.is_quiet {
+            LOOK_QUIET
+        } else {
+            LOOK
+        };
+        self.count_at = Some(now + if is_awaited { LOOK_DRAINING } else { usual });
         self.number = number;
         true
     }

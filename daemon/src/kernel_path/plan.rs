@@ -36,6 +36,8 @@ pub(super) struct ChosenListener {
     /// One for each address on which the balancer listens.
     pub(super) fronts: Vec<FrontAddress>,
     pub(super) hold: Option<Hold>,
+    /// No user has asked for it, so a fall-back is no fault.
+    pub(super) is_automatic: bool,
 }
 
 /// A network that has chosen the kernel path.
@@ -63,6 +65,8 @@ pub(super) enum Hold {
     NoAddress,
     #[error("a task runs on a node without a container network or an IPv4 address")]
     OutOfReach,
+    #[error("a task runs on another node, and the relay encrypts")]
+    OtherHost,
     #[error("the daemon does not know its containers yet")]
     Starting,
 }
@@ -94,7 +98,14 @@ pub(super) fn plan(tables: &Tables, engine: &[Cidr]) -> Planned {
             planner.add_network(network, &networks.table.node);
         }
     }
-    let peers: BTreeSet<_> = planner.hosts.into_values().collect();
+    let hosts = std::mem::take(&mut planner.hosts).into_values();
+    // Without peers and ports, the program is attached to no uplink.
+    let peers: BTreeSet<_> = hosts.filter(|_| tables.is_chosen()).collect();
+    if let Some(networks) = &tables.networks {
+        networks
+            .local()
+            .for_each(|network| planner.add_local(network, &networks.table.node));
+    }
     let mut planned = planner.planned;
     let plan = &mut planned.plan;
     plan.key = ports.and_then(|ports| ports.key);
@@ -192,6 +203,23 @@ impl Planner<'_> {
         }
     }
 
+    /// Adds this host's part of a network. `hosts` is empty, so no connection leaves the host.
+    fn add_local(&mut self, network: &table::Network, node: &str) {
+        let mut own = network.clone();
+        own.services
+            .retain(|service| service.tasks.iter().any(|task| task.node == node));
+        let first = self.planned.listeners.len();
+        self.add_network(&own, node);
+        // Each of its services has its own path.
+        self.planned.networks.pop();
+        for listener in &mut self.planned.listeners[first..] {
+            listener.is_automatic = true;
+            if listener.hold == Some(Hold::OutOfReach) {
+                listener.hold = Some(Hold::OtherHost);
+            }
+        }
+    }
+
     /// One round as positions among the endpoints that have a place.
     fn turns(
         &self,
@@ -248,6 +276,7 @@ impl Planner<'_> {
             service: listener.service.clone(),
             fronts,
             hold: turns.err(),
+            is_automatic: false,
         });
     }
 }

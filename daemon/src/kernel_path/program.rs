@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use swarmlet_core::model::Cidr;
-use swarmlet_kernel_path::{KernelPath, KernelPathError, Plan, Report};
+use swarmlet_kernel_path::{Capacity, KernelPath, KernelPathError, Plan, Report};
 use swarmlet_network::kernel::FILE_SYSTEM;
 use swarmlet_network::relay::SILENCE;
 
@@ -14,7 +14,7 @@ pub(super) trait Program: Send {
     fn is_installed(&self) -> bool;
     /// The addresses of the containers that are in no network of the cluster.
     fn engine_routes(&self) -> Vec<Cidr>;
-    fn start(&mut self) -> Result<()>;
+    fn start(&mut self, capacity: Capacity) -> Result<()>;
     fn apply(&mut self, plan: &Plan) -> Result<()>;
     fn maintain(&mut self) -> Result<Duration>;
     fn report(&mut self) -> Result<Report>;
@@ -74,8 +74,8 @@ impl Program for Attached {
         (self.engine_routes)()
     }
 
-    fn start(&mut self) -> Result<()> {
-        self.path = Some(KernelPath::start(Path::new(FILE_SYSTEM))?);
+    fn start(&mut self, capacity: Capacity) -> Result<()> {
+        self.path = Some(KernelPath::start(Path::new(FILE_SYSTEM), capacity)?);
         Ok(())
     }
 

@@ -45,7 +45,9 @@ impl Cause {
             Self::Hold(Hold::OutOfReach) => {
                 "run the service only on nodes with the Docker runtime and an advertised IPv4 address"
             }
-            Self::Hold(Hold::Protocol | Hold::Release | Hold::Unbound | Hold::Starting)
+            Self::Hold(
+                Hold::Protocol | Hold::Release | Hold::OtherHost | Hold::Unbound | Hold::Starting,
+            )
             | Self::Withdrawn => "",
             Self::Obstacle(Obstacle::Unanswered(_)) => {
                 "open TCP port 2373 between the nodes; if it is open, run `swarmlet doctor` on that host"
@@ -98,7 +100,14 @@ pub(super) fn status(
             None => Some(Cause::Hold(Hold::Starting)),
         });
         let cause = report.err().cloned().or(chosen.hold.map(Cause::Hold));
-        let forwarding = forwarding(cause.or(obstacle), process(chosen));
+        let forwarding = match cause.or(obstacle) {
+            Some(cause) if chosen.is_automatic => Forwarding {
+                path: Path::Relay,
+                reason: cause.to_string(),
+                remedy: String::new(),
+            },
+            cause => forwarding(cause, process(chosen)),
+        };
         status.listeners.push(listener(chosen, forwarding, ledger));
     }
     for chosen in withdrawn(planned, ledger) {
@@ -173,6 +182,7 @@ fn withdrawn(planned: &Planned, ledger: &Ledger) -> Vec<ChosenListener> {
             service: String::new(),
             fronts: vec![address.clone()],
             hold: None,
+            is_automatic: false,
         }
     };
     let fronts = ledger.fronts.keys();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use swarmlet_kernel_path::Key;
 use swarmlet_lb::status::{EndpointCondition, ListenerStatus, Status};
 use swarmlet_lb::table::{ListenAddress, Listener};
-use swarmlet_network::table::{Range, Table};
+use swarmlet_network::table::{Network, Range, Service, Table};
 
 /// The parts arrive separately. Each is `None` until this daemon knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,6 +50,28 @@ pub(crate) struct Networks {
     pub(crate) table: Arc<Table>,
     /// The networks that have chosen the kernel path.
     pub(crate) chosen: BTreeSet<Range>,
+    /// The networks that use it within a host.
+    pub(crate) automatic: BTreeSet<Range>,
+}
+
+impl Networks {
+    /// The networks with `auto` in which some service has all its tasks on this host.
+    pub(super) fn local(&self) -> impl Iterator<Item = &Network> {
+        // Tasks that the managers do not list yet are in a service without a name.
+        let is_local = |service: &Service| {
+            !service.name.is_empty()
+                && !service.tasks.is_empty()
+                && service
+                    .tasks
+                    .iter()
+                    .all(|task| task.node == self.table.node)
+        };
+        self.table.networks.iter().filter(move |it| {
+            it.bridge.is_some()
+                && self.automatic.contains(&it.range)
+                && it.services.iter().any(is_local)
+        })
+    }
 }
 
 impl Tables {
@@ -60,6 +82,11 @@ impl Tables {
     /// Whether a port or a network has chosen the kernel path.
     pub(super) fn is_chosen(&self) -> bool {
         self.has_ports() || self.networks.iter().any(|it| !it.chosen.is_empty())
+    }
+
+    /// Whether the program has anything to carry.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.is_chosen() || self.networks.iter().any(|it| it.local().next().is_some())
     }
 
     /// Whether a plan from these tables may replace that of an earlier daemon.

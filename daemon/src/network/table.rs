@@ -53,10 +53,10 @@ pub(super) fn wanted(networks: &NodeNetworks) -> Wanted {
     }
 }
 
-/// The ranges of the networks that have chosen the kernel path.
-pub(super) fn kernel_ranges(networks: &NodeNetworks) -> BTreeSet<Range> {
+/// The ranges of the networks that have this `forward`.
+pub(super) fn ranges_with(networks: &NodeNetworks, forward: Forward) -> BTreeSet<Range> {
     let listed = networks.table.iter().flat_map(|table| &table.networks);
-    let chosen = listed.filter(|network| network.forward == Forward::Kernel);
+    let chosen = listed.filter(|network| network.forward == forward);
     chosen.map(|network| range(&network.subnet)).collect()
 }
 

@@ -442,3 +442,13 @@ pub(crate) fn check_refused(output: &Output, code: i32, expected: &str) {
     );
     eprintln!("{} -> {code}: {}", output.command, lines[0]);
 }
+
+/// Runs a script in the host's directory, in which `s` is swarmlet. It must succeed. Returns both outputs.
+pub(crate) fn script(host: &Host, script: &str) -> Result<String> {
+    let (directory, program) = (host.namespace().directory().display(), swarmlet_binary()?);
+    let script = format!(
+        "exec 2>&1; cd {directory}; s() {{ {} \"$@\"; }}\n{script}",
+        program.display()
+    );
+    host.run("sh", &["-ec", &script])?.success()
+}

@@ -26,6 +26,7 @@ mod probe;
 mod quorum;
 mod registry;
 mod siege;
+mod sluggish;
 mod workers;
 mod writers;
 mod writes;

@@ -5,6 +5,7 @@
 
 mod life;
 mod networks;
+mod surprises;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;

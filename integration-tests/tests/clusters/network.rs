@@ -106,10 +106,9 @@ fn the_source_is_the_client(cluster: &Cluster) -> Result<()> {
         let client = &client.context("no task of web")?.address;
         for name in ["db", "tasks.db", "db.default"] {
             let said = peer(host, "web", &["ask", &format!("{name}:5432")])?.success()?;
-            // The relay of the container's own host is the client of connections through the service.
-            let is_relay = host.name() == "host2" && name != "tasks.db";
+            // On the host of `db` too, where `auto` uses the kernel path.
             ensure!(
-                said.trim().ends_with(client.as_str()) != is_relay,
+                said.trim().ends_with(client.as_str()),
                 "{name} from {}: {said}, not {client}",
                 host.name()
             );

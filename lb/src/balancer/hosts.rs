@@ -2,9 +2,18 @@
 //!
 //! A lost host takes all of its endpoints with it. Detecting this by clients'
 //! connects would cost two failed connects for each endpoint. Probing each
-//! endpoint would need nodes times endpoints probes. Instead, each balancer
-//! sends one probe to each host in each round, regardless of the number of
+//! endpoint would need nodes times endpoints probes. Instead, a balancer
+//! sends one probe to a host in each round, regardless of the number of
 //! endpoints. [`liveness`](super::liveness) has the rule.
+//!
+//! An idle balancer's work must not grow with the number of hosts. So a host has rounds only for a reason:
+//!
+//! | reason | rounds |
+//! |---|---|
+//! | a client was sent to it | [`LINGER`] |
+//! | it is silent or lost | until it answers |
+//! | it is new, or has its turn in the [`patrol`] | one |
+//! | any host has left a client without an answer, or was lost: hosts often fail together | one |
 //!
 //! The same probes show whether new connections to a host go through the
 //! extension. [`way`](super::way) has that rule.
@@ -25,7 +34,7 @@ use std::{
 
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval_at},
+    time::{Instant, MissedTickBehavior, interval_at, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -46,9 +55,18 @@ use crate::{
 /// add no information.
 const MAX_WITNESSES: usize = 8;
 
+/// Rounds after a host's last client. A host with a client every five seconds is probed without a break.
+const LINGER: u32 = 10;
+
+/// The patrol visits one host in this many rounds. Managers drop a lost host much sooner, if there are any.
+const PATROL_ROUNDS: u32 = 8;
+
 /// The hosts of the current table.
-#[derive(Debug, Default)]
-pub(crate) struct Hosts(BTreeMap<String, Asked>);
+#[derive(Debug)]
+pub(crate) struct Hosts {
+    asked: BTreeMap<String, Asked>,
+    patrolled: watch::Sender<Vec<Arc<Host>>>,
+}
 
 #[derive(Debug)]
 struct Asked {
@@ -63,6 +81,26 @@ impl Drop for Asked {
 }
 
 impl Hosts {
+    pub(crate) fn start(shared: &Arc<Shared>) -> Self {
+        let (patrolled, hosts) = watch::channel(Vec::new());
+        let patrol = patrol(hosts, Arc::clone(shared));
+        let patrol = shared.abort.clone().run_until_cancelled_owned(patrol);
+        shared.tasks.spawn_on(patrol, &shared.runtime);
+        Self {
+            asked: BTreeMap::new(),
+            patrolled,
+        }
+    }
+
+    /// The hosts to which a direct connect has failed since the last call.
+    pub(crate) fn take_failed(&self) -> Vec<String> {
+        let failed = self
+            .asked
+            .iter()
+            .filter(|(_, asked)| asked.host.take_failure());
+        failed.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Starts probing new hosts and stops probing hosts that are no longer in
     /// the table.
     pub(crate) fn take_over(&mut self, table: &Table, shared: &Arc<Shared>, told: &WeakHandle) {
@@ -71,19 +109,21 @@ impl Hosts {
             .iter()
             .map(|host| (host.id.as_str(), host.probe))
             .collect();
-        self.0
+        self.asked
             .retain(|id, asked| listed.get(id.as_str()) == Some(&asked.host.probe));
         for (id, probe) in listed {
-            if !self.0.contains_key(id) {
-                self.0
+            if !self.asked.contains_key(id) {
+                self.asked
                     .insert(id.to_owned(), ask(id, probe, shared, told.clone()));
             }
         }
         self.find_witnesses(table);
+        let hosts = self.asked.values().map(|asked| Arc::clone(&asked.host));
+        self.patrolled.send_replace(hosts.collect());
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<&Arc<Host>> {
-        self.0.get(id).map(|asked| &asked.host)
+        self.asked.get(id).map(|asked| &asked.host)
     }
 
     fn find_witnesses(&self, table: &Table) {
@@ -110,8 +150,26 @@ impl Hosts {
                 }
             }
         }
-        for (id, asked) in &self.0 {
+        for (id, asked) in &self.asked {
             *asked.host.lock_witnesses() = found.remove(id.as_str()).unwrap_or_default();
+        }
+    }
+}
+
+/// Gives one host after the other a round, and all of them after a silence.
+async fn patrol(mut hosts: watch::Receiver<Vec<Arc<Host>>>, shared: Arc<Shared>) {
+    let pause = shared.timeouts.host_round * PATROL_ROUNDS;
+    let mut turn = usize::from(random() as u16);
+    while hosts.wait_for(|all| !all.is_empty()).await.is_ok() {
+        if timeout(pause, shared.unanswered.notified()).await.is_ok() {
+            hosts.borrow().iter().for_each(|host| host.suspect());
+            sleep(shared.timeouts.host_round).await;
+            continue;
+        }
+        turn += 1;
+        let all = hosts.borrow();
+        if let Some(host) = all.get(turn % all.len().max(1)) {
+            host.visit();
         }
     }
 }
@@ -159,12 +217,21 @@ impl Prober {
         // Each balancer starts at a random time, so that they do not probe a host
         // all at once.
         let first = length * u32::try_from(random() % 100).unwrap_or(0) / 100;
-        let mut rounds = interval_at(tokio::time::Instant::now() + first, length);
+        let mut rounds = interval_at(Instant::now() + first, length);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut liveness = Liveness::default();
         let mut is_direct_silent = false;
+        let mut rounds_left = 1_u32;
         for number in 0_usize.. {
+            if rounds_left == 0 && !liveness.wants_witness() {
+                host.wanted().await;
+            }
             rounds.tick().await;
+            rounds_left = if host.take_use() {
+                LINGER
+            } else {
+                rounds_left.saturating_sub(1)
+            };
             let is_silent = liveness.wants_witness();
             let witness = if is_silent || host.is_bypassed() {
                 host.witness(number)
@@ -183,12 +250,14 @@ impl Prober {
             let Some(round) = results.judge(host.answers() != before) else {
                 continue;
             };
+            host.set_suspect(round == Round::Silent);
             let Some(change) = liveness.observe(round) else {
                 continue;
             };
             let lost = change == Change::Lost;
             if lost {
                 tracing::warn!(host = host.id, "host unreachable: ejecting its endpoints");
+                self.shared.unanswered.notify_one();
             } else {
                 tracing::info!(host = host.id, "host reachable again");
             }
@@ -200,10 +269,16 @@ impl Prober {
     /// Connects to endpoints through the extension that did not accept a client's direct connect. The
     /// next clients do not wait for a round.
     async fn settle_doubts(&self, mut doubts: watch::Receiver<Option<Witness>>) {
+        let mut tell_at = Instant::now();
         // The sender belongs to the host.
         while doubts.changed().await.is_ok() {
             let doubted = doubts.borrow_and_update().clone();
             if let Some(endpoint) = doubted {
+                if tell_at <= Instant::now() {
+                    tell_at = Instant::now() + self.shared.timeouts.host_round;
+                    self.host.note_failure();
+                    self.shared.events.publish_change();
+                }
                 // No round waits for this: a new link to a distant host may take longer than one.
                 let patience = self.shared.timeouts.bypass;
                 let bypass = self.connect_through(&endpoint, patience).await;

@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause after a failed accept; the usual cause is a lack of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval for checking that the socket's file still exists. A successor waits this long for the ports.
-const LOOK: Duration = Duration::from_millis(500);
+const LOOK: Duration = Duration::from_secs(2);
 
 /// Why the control socket cannot be opened.
 #[derive(Debug, thiserror::Error)]

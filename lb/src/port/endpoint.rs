@@ -157,6 +157,13 @@ impl Endpoint {
         self.host.load_full()
     }
 
+    /// Keeps the endpoint's host probed.
+    pub(crate) fn note_use(&self) {
+        if let Some(host) = &*self.host.load() {
+            host.note_use();
+        }
+    }
+
     pub(super) fn set_host(&self, host: Option<Arc<Host>>) {
         self.host.store(host);
     }
@@ -257,6 +264,7 @@ impl Lease {
         proxy_protocol: Option<proxy::Version>,
         port: Arc<Counters>,
     ) -> Self {
+        endpoint.note_use();
         endpoint.counters.active.fetch_add(1, Ordering::SeqCst);
         port.active.fetch_add(1, Ordering::SeqCst);
         Self {

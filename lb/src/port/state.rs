@@ -70,6 +70,16 @@ impl Choice {
         }
     }
 
+    /// `avoided` and the endpoints of all hosts that owe an answer.
+    pub(super) fn with_suspects(&self, avoided: &[EndpointKey]) -> Vec<EndpointKey> {
+        let endpoints = self.tracked.values().map(|tracked| &tracked.endpoint);
+        let suspects = endpoints.filter(|one| one.host().is_some_and(|host| host.is_suspect()));
+        suspects
+            .map(|one| one.key)
+            .chain(avoided.iter().copied())
+            .collect()
+    }
+
     /// The tried endpoints and all endpoints on the same hosts as the unanswered
     /// ones; `None` if no tried endpoint was unanswered. The whole host may be
     /// down, and a client has few attempts, so the next attempt goes to another

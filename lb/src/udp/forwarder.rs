@@ -150,6 +150,7 @@ impl Forwarder {
     fn sweep(&mut self, now: Instant) {
         self.flows.retire_if(|flow| {
             let endpoint = flow.lease.endpoint();
+            endpoint.note_use();
             endpoint.is_leaving() || endpoint.host().is_some_and(|host| host.is_lost())
         });
         let timeouts = &self.shared.timeouts;

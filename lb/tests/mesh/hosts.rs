@@ -124,7 +124,7 @@ async fn a_closed_port_does_not_take_down_what_can_be_reached() {
     // On a busy machine the pauses above take longer, and there are more rounds.
     let rounds = begun.elapsed().div_duration_f64(SHORT_ROUND).ceil() as usize;
     // The endpoint is asked after a silent round, which its answer ends: in every second round.
-    let expected = 2..=rounds / 2 + 2;
+    let expected = 1..=rounds / 2 + 2;
     assert!(
         expected.contains(&asked),
         "{asked} times in {rounds} rounds"
@@ -163,5 +163,37 @@ async fn what_no_table_names_is_not_asked_any_more() {
     let asked = probe.accepted();
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(probe.accepted(), asked);
+    mesh.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_hosts_share_one_patrol_and_a_used_host_has_every_round() {
+    let mut mesh = with_short_rounds().await;
+    let (idle, used) = (
+        Backend::start(|_| async {}).await,
+        Backend::start(|_| async {}).await,
+    );
+    let (port, backend) = (own_port(), Backend::named("a").await);
+    mesh.hosts = (0..100)
+        .map(|number| host(&format!("h{number}"), idle.address))
+        .collect();
+    mesh.hosts.push(host("used", used.address));
+    mesh.set(&[listener(
+        port,
+        vec![on("used", ready("a", backend.address))],
+    )])
+    .await;
+    until("each is asked once", async || idle.accepted() >= 100).await;
+    tokio::time::sleep(4 * SHORT_ROUND).await;
+
+    let (before, used_before) = (idle.accepted(), used.accepted());
+    assert_eq!(fetch(port).await.unwrap(), "a");
+    until("the used one is asked", async || {
+        used.accepted() >= used_before + 10
+    })
+    .await;
+    let asked = idle.accepted() - before;
+    assert!(asked < 100, "{asked} probes in ten rounds");
+    until("the patrol goes on", async || idle.accepted() > before).await;
     mesh.stop().await;
 }

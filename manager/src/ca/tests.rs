@@ -36,6 +36,7 @@ pub(crate) fn cluster() -> Cluster {
         schema: Cluster::SCHEMA,
         next_raft_id: 2,
         incarnation: 0,
+        removals: 0,
         is_backup_key_shown: false,
         backup_key: None,
         returning: None,

@@ -232,7 +232,7 @@ impl Control for ControlService {
                 message: "manually requested rollback".to_owned(),
             };
             let previous = service.previous_spec.as_deref();
-            let mut warnings = ports::guard_warnings(state, previous);
+            let mut warnings = ports::access_warnings(state, previous);
             warnings.extend(ports::opened_routes(state, previous));
             Ok((Some(command), (service.id.to_string(), warnings)))
         };

@@ -18,7 +18,8 @@ pub(super) fn validated(
     features: &[Feature],
     request: v1::CreateNetworkRequest,
 ) -> Result<NetworkSpec, Status> {
-    let spec: NetworkSpec = required(request.spec, "spec")?.try_into()?;
+    let mut spec: NetworkSpec = required(request.spec, "spec")?.try_into()?;
+    spec.forward = swarmlet_core::networks::offered(state, spec.forward);
     let valid = spec.validate();
     valid.map_err(|error| Status::invalid_argument(error.to_string()))?;
     schema::check(state, features, Asked::Network(&spec))

@@ -52,7 +52,7 @@ pub(super) async fn changes(
             warnings.extend(unnamed.iter().map(|warning| format!("{warning}\n")));
         }
         if let Change::UpdateService { spec, .. } = &change {
-            warnings.extend(ports::guard_warnings(state, &**spec));
+            warnings.extend(ports::access_warnings(state, &**spec));
             if request.stack.is_none() {
                 warnings.extend(ports::opened_routes(state, Some(spec)));
             }
@@ -125,7 +125,7 @@ pub(super) async fn one(
         }
         Request::RollbackService(request) => {
             let service = resolve::service(state, &request.id)?;
-            warnings.extend(ports::guard_warnings(
+            warnings.extend(ports::access_warnings(
                 state,
                 service.previous_spec.as_deref(),
             ));

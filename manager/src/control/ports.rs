@@ -29,14 +29,16 @@ pub(super) fn check_secrets(
     certificates::check_secrets(state, &spec.name, stored, now)
 }
 
-pub(super) fn guard_warnings<'a>(
+/// Warnings about who reaches the ports.
+pub(super) fn access_warnings<'a>(
     state: &State,
     spec: impl Into<Option<&'a ServiceSpec>>,
 ) -> Vec<String> {
-    let warnings = spec
-        .into()
-        .into_iter()
-        .flat_map(|spec| guards::warnings(state, spec));
+    let warnings = spec.into().into_iter().flat_map(|spec| {
+        guards::warnings(state, spec)
+            .into_iter()
+            .chain(swarmlet_core::fall_back::warning(state, spec))
+    });
     warnings.map(|text| format!("warning: {text}")).collect()
 }
 
@@ -52,7 +54,7 @@ pub(super) fn opened_routes(state: &State, spec: Option<&ServiceSpec>) -> Vec<St
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = certificates::warnings(state, spec);
     warnings.extend(first_udp_port(state, spec));
-    warnings.extend(guard_warnings(state, spec));
+    warnings.extend(access_warnings(state, spec));
     warnings.extend(redirects::warning(state, spec).map(|text| text + "\n"));
     warnings
 }

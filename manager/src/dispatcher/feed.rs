@@ -1,15 +1,17 @@
 //! Data that all agents receive alike, derived once for all sessions of this manager.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use swarmlet_core::diagnosis;
 use swarmlet_core::endpoints::{self, Table};
-use swarmlet_core::model::Version;
+use swarmlet_core::model::{Timestamp, Version};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
@@ -20,6 +22,13 @@ use crate::raft::Raft;
 /// starts them within moments of each other.
 const INTERVAL: Duration = Duration::from_millis(20);
 
+/// Every node gets each table whole, and applies it. Together the tables take at most this many bytes a millisecond, so
+/// that the update of a large service leaves room for heartbeats. Ten nodes with a hundred tasks never wait for it.
+const TABLE_BYTES_PER_MS: usize = 4_000;
+
+/// A shorter period would save nothing. The longest is well below the time for which a drain waits for the balancers.
+const PERIODS_MS: RangeInclusive<u64> = 128..=2048;
+
 /// Maximum number of problems sent to a node. They are shown to people.
 const MAX_PROBLEMS: usize = 100;
 
@@ -28,10 +37,25 @@ const MAX_PROBLEMS: usize = 100;
 pub(super) struct Common {
     /// The endpoint table. Its version is the version of the last state that changed it.
     pub(super) table: Arc<v1::EndpointTable>,
+    /// The size of the table, times the nodes.
+    pub(super) table_bytes: usize,
     pub(super) managers: Arc<v1::ManagerList>,
     /// All nodes. A node's own entry is removed before sending.
     pub(super) peers: Arc<v1::PeerList>,
     pub(super) problems: Arc<v1::ProblemList>,
+}
+
+impl Common {
+    /// How long news must wait. In a large cluster, all managers send them at the same moments of the cluster's clock:
+    /// nodes with different tables may refuse each other's connections.
+    pub(super) fn until_due(&self, now: Timestamp) -> Duration {
+        let period_ms = (self.table_bytes / TABLE_BYTES_PER_MS).next_power_of_two() as u64;
+        if period_ms < *PERIODS_MS.start() {
+            return Duration::ZERO;
+        }
+        let period_ms = period_ms.min(*PERIODS_MS.end());
+        Duration::from_millis(period_ms - now.0 % period_ms)
+    }
 }
 
 /// A cheap handle to the data that [`run`] derives.
@@ -112,6 +136,7 @@ impl Deriving {
         };
         if !matches!(&self.table, Some(last) if is_same(last, &table)) {
             common.table = Arc::new((&table).into());
+            common.table_bytes = common.table.encoded_len() * state.nodes().count();
             self.table = Some(table);
             changed = true;
         }
@@ -166,5 +191,25 @@ fn problems(state: &State) -> v1::ProblemList {
     let problems = diagnosis::all(state);
     v1::ProblemList {
         problems: problems.iter().take(MAX_PROBLEMS).map(Into::into).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_clusters_wait_and_all_for_the_same_moment() {
+        let check = |table_bytes, now| {
+            Common {
+                table_bytes,
+                ..Common::default()
+            }
+            .until_due(Timestamp(now))
+            .as_millis()
+        };
+        assert_eq!(check(250_000, 7), 0);
+        assert_eq!([check(3_000_000, 24), check(3_100_000, 1000)], [1000, 24]);
+        assert_eq!(check(900_000_000, 48), 2000);
     }
 }

@@ -177,7 +177,7 @@ impl Session {
                 Some(_) => None,
                 None => Some(since.unwrap_or_else(Instant::now)),
             };
-            let patience = since.map(|since: Instant| since + LEADERLESS);
+            let patience = since.map(|since: Instant| since + LEADERLESS + self.raft.slack());
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() {
                     return stopping();
@@ -294,8 +294,9 @@ impl Session {
         let mut states = self.raft.watch_state();
         let mut feed = self.feed.subscribe();
 
-        let state = states.borrow_and_update().clone();
+        // In this order, a removed node never gets the key that its removal has made.
         let common = feed.borrow_and_update().clone();
+        let state = states.borrow_and_update().clone();
         self.send(To::Welcome(self.welcome(&state, confirmed)?))
             .await?;
         let (mut told, messages) = Told::first(&state, common, &self.node)?;
@@ -309,9 +310,17 @@ impl Session {
                 changed = states.changed() => changed.map_err(|_| stopping())?,
                 changed = feed.changed() => changed.map_err(|_| stopping())?,
             }
-            sleep_until(not_before).await;
+            let wait = feed.borrow().until_due(self.raft.now());
+            sleep_until(not_before.max(Instant::now() + wait)).await;
             let state = states.borrow_and_update().clone();
+            if !wait.is_zero() {
+                // Relays refuse a container that their table lacks, so a task must not be a whole period ahead of it.
+                self.feed.reached(state.version()).await;
+            }
             let common = feed.borrow_and_update().clone();
+            if self.raft.state().node(&self.node).is_none() {
+                return Err(removed(&self.node));
+            }
             for message in told.news(&state, &common)? {
                 self.send(message).await?;
                 not_before = Instant::now() + INTERVAL;

@@ -157,12 +157,14 @@ pub(crate) fn leads(raft: &Raft) -> bool {
 /// The inputs of a round, but for the CPU use: reading it takes a look at every task.
 fn hear(raft: &Raft, volatile: &VolatileState, state: &State, began: Instant) -> Heard {
     let (now, leadership) = (Instant::now(), *raft.watch_leadership().borrow());
+    let mut nodes = volatile.heard(state, volatile.ages(state, now), now);
+    nodes.excuse(state, raft.slack());
     Heard {
         leader_for: now.saturating_duration_since(began),
         leadership: leadership
             .is_self
             .then(|| (raft.raft_id(), leadership.term)),
-        nodes: volatile.heard(state, volatile.ages(state, now), now),
+        nodes,
         acks: volatile.acks(now).nodes,
         counted: volatile.counted(now).counted,
         ..Heard::default()

@@ -13,20 +13,18 @@ use swarmlet_core::changed::Changed;
 use swarmlet_core::command::Proposal;
 use swarmlet_core::decision::{self, Decision};
 use swarmlet_core::model::{Timestamp, Version};
-use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot};
+use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::{Leader, ProposeError};
+use super::leadership::{Leadership, while_leading};
 use super::time::Time;
 use super::types::{Consensus, Payload};
 
-/// How long a proposal waits for its result. Users are promised an answer within two seconds, and the answer still
-/// has to reach them.
-pub(crate) const DEADLINE: Duration = Duration::from_millis(1_800);
 /// Size limit of a log entry.
 pub(crate) const ENTRY_LIMIT_BYTES: usize = 3 << 19;
-/// A batch is closed at this size. Replication sends up to 4 MiB at once.
+/// A batch is closed at this size.
 const BATCH_BYTES: usize = 512 << 10;
 /// A batch is closed at this number of commands. They are applied in one step, and readers wait for it.
 const BATCH_COMMANDS: usize = 256;
@@ -49,6 +47,7 @@ pub struct Committed {
 #[derive(Debug, Clone)]
 pub(crate) struct Batcher {
     queue: mpsc::Sender<Waiting>,
+    leadership: watch::Receiver<Leadership>,
     time: Arc<Time>,
     /// Locked while an entry is being written.
     writing: Arc<Mutex<()>>,
@@ -60,13 +59,17 @@ struct Waiting {
     proposal: Proposal,
     /// Encoded size in bytes.
     size: usize,
-    until: Instant,
     answer: oneshot::Sender<Result<Committed, ProposeError>>,
 }
 
 impl Batcher {
     /// Starts the task that writes the batches. It ends with `stop`.
-    pub(crate) fn start(raft: Consensus, time: Arc<Time>, stop: CancellationToken) -> Self {
+    pub(crate) fn start(
+        raft: Consensus,
+        time: Arc<Time>,
+        leadership: watch::Receiver<Leadership>,
+        stop: CancellationToken,
+    ) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE);
         let writing = Arc::default();
         tokio::spawn(run(
@@ -78,6 +81,7 @@ impl Batcher {
         ));
         Self {
             queue,
+            leadership,
             time,
             writing,
         }
@@ -93,7 +97,6 @@ impl Batcher {
         &self,
         decisions: Vec<Decision>,
     ) -> Result<Committed, ProposeError> {
-        let until = Instant::now() + DEADLINE;
         let proposal = decision::proposal(self.time.now(), decisions);
         let size = swarmlet_proto::encode_proposal(&proposal).len();
         if size > ENTRY_LIMIT_BYTES {
@@ -106,10 +109,9 @@ impl Batcher {
         let waiting = Waiting {
             proposal,
             size,
-            until,
             answer,
         };
-        let result = tokio::time::timeout_at(until, async {
+        let result = while_leading(self.leadership.clone(), async {
             let sent = self.queue.send(waiting).await;
             sent.map_err(|_| ProposeError::Stopped)?;
             answered.await.map_err(|_| ProposeError::Stopped)?
@@ -165,7 +167,7 @@ async fn gather(
     while let Some(waiting) = next {
         // A caller whose time is up was told that the outcome is unknown, and may have tried again. Its proposal has
         // not been written and can be dropped.
-        if waiting.until > Instant::now() && !waiting.answer.is_closed() {
+        if !waiting.answer.is_closed() {
             size += waiting.size;
             commands += waiting.proposal.commands.len();
             if !batch.is_empty() && (size > BATCH_BYTES || commands > BATCH_COMMANDS) {
@@ -186,11 +188,6 @@ async fn gather(
 /// Writes one entry and returns the results to the callers. Waits only as long as the most patient caller, because
 /// the library never answers without a quorum.
 async fn write(raft: &Consensus, at: Timestamp, mut batch: Vec<Waiting>) {
-    let until = batch
-        .iter()
-        .map(|waiting| waiting.until)
-        .max()
-        .unwrap_or_else(Instant::now);
     let lengths: Vec<usize> = batch.iter().map(|w| w.proposal.commands.len()).collect();
     let mut proposal = Proposal::new(at, Vec::new());
     for waiting in &mut batch {
@@ -198,8 +195,16 @@ async fn write(raft: &Consensus, at: Timestamp, mut batch: Vec<Waiting>) {
         proposal.append(std::mem::replace(&mut waiting.proposal, own));
     }
     let payload = Payload(swarmlet_proto::encode_proposal(&proposal));
-    let written = tokio::time::timeout_at(until, submit(raft, payload)).await;
-    let result = written.unwrap_or(Err(ProposeError::NoQuorum));
+    let given_up = async {
+        for waiting in &mut batch {
+            waiting.answer.closed().await;
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        result = submit(raft, payload) => result,
+        () = given_up => return,
+    };
     match result {
         Ok(Committed { version, results }) => {
             let mut results = results.into_iter();

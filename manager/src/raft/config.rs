@@ -11,9 +11,9 @@ use super::error::RaftError;
 /// receives these instead of the whole state.
 const KEPT_ENTRIES: u64 = 500;
 /// Time limit for a manager to store a chunk of a snapshot, and to load the snapshot after the last chunk.
-const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(10);
-/// Size limit of a snapshot chunk. Most snapshots fit into one chunk.
-pub(super) const CHUNK_BYTES: u64 = 4 << 20;
+const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
+/// Size limit of a snapshot chunk. It takes a second on a link of 4 Mbit/s.
+pub(super) const CHUNK_BYTES: u64 = 512 << 10;
 
 /// Settings of a manager's Raft node.
 #[derive(Debug, Clone)]

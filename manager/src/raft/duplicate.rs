@@ -10,7 +10,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use openraft::RaftState;
-use openraft::network::RaftNetworkFactory;
 use tokio::time::Instant;
 
 use super::batch::from_fatal;
@@ -43,7 +42,7 @@ pub(crate) async fn check(
     let Some(peer) = known.filter(|peer| !is_local(peer.address.ip())) else {
         return Ok(());
     };
-    let client = network.clone().new_client(raft_id, &peer).await;
+    let client = network.client(raft_id, &peer);
     match client.would_grant(Question::nothing(), DEADLINE).await {
         Ok(_) => Err(RaftError::Duplicate {
             raft_id,

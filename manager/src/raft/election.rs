@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::Fatal;
-use openraft::network::RaftNetworkFactory;
+use openraft::raft::VoteRequest;
 use openraft::{RaftState, ServerState};
 use serde::{Deserialize, Serialize};
 use swarmlet_core::random::Random;
@@ -28,8 +28,9 @@ use tokio_util::sync::CancellationToken;
 use super::handover::Summons;
 use super::incarnation::Incarnation;
 use super::leadership::{self, Metrics, Office, has_quorum};
-use super::network::Network;
+use super::network::{Client, Network};
 use super::peer_liveness::PeerLiveness;
+use super::slack::Slack;
 use super::types::{Consensus, LogId, Peer, Vote};
 
 /// The pre-vote question: would you vote for a candidate whose log ends here?
@@ -92,7 +93,11 @@ impl Voter {
     /// Whether this manager would vote for the candidate.
     pub(crate) async fn would_grant(&self, question: Question) -> Result<bool, Fatal<u64>> {
         let position = self.position().await?;
-        Ok(position.would_grant(question, self.lease))
+        Ok(position.would_grant(question, self.lease + self.slack().get()))
+    }
+
+    pub(crate) fn slack(&self) -> &Slack {
+        &self.liveness.slack
     }
 
     /// Starts an election because the leader asks for it. Returns whether it does. It refuses a leader of an earlier
@@ -173,7 +178,8 @@ impl Election {
     }
 
     fn draw(&self, random: &mut Random) -> Duration {
-        let span = self.pause.end.saturating_sub(self.pause.start).as_millis();
+        let span = (self.pause.end.saturating_sub(self.pause.start) + self.voter.slack().get() / 2)
+            .as_millis();
         let more = random.below(u64::try_from(span).unwrap_or(u64::MAX));
         self.pause.start + Duration::from_millis(more)
     }
@@ -198,18 +204,23 @@ impl Election {
         } else {
             pause
         };
-        Ok(Instant::now() + patience.saturating_sub(position.silence))
+        Ok(Instant::now() + (patience + self.voter.slack().get()).saturating_sub(position.silence))
     }
 
     async fn try_to_stand(&self) -> Result<(), Fatal<u64>> {
         let before = self.voter.position().await?;
+        let asked = Instant::now();
         let question = Question {
             last_log: before.last_log,
         };
         // A restarted manager may have been left behind by a disaster recovery, together with a majority that does
         // not know of it either. So it waits for the answers of all voters before its first election.
         let hears_all = !before.took_part;
-        if !self.quorum_would_grant(question, hears_all).await {
+        let deadline = 2 * self.voter.lease + self.voter.slack().get();
+        let ask = |client: Client| async move {
+            matches!(client.would_grant(question, deadline).await, Ok(true))
+        };
+        if !self.quorum_agrees(ask, hears_all).await {
             tracing::debug!("too few managers would vote for this one");
             return Ok(());
         }
@@ -217,15 +228,33 @@ impl Election {
             return Ok(());
         }
         // A leader or candidate was heard meanwhile. Do not disturb it.
-        if self.voter.position().await?.vote != before.vote {
+        let (waited, now) = (asked.elapsed(), self.voter.position().await?);
+        if now.vote != before.vote || now.silence < waited {
             return Ok(());
         }
         tracing::info!("the leader is silent, and a quorum would vote for this manager");
+        if !self.voter.slack().get().is_zero() {
+            let vote = Vote::new(before.vote.leader_id().term + 1, self.raft_id);
+            let ask = |client: Client| async move {
+                client
+                    .canvass(VoteRequest::new(vote, before.last_log), deadline)
+                    .await
+            };
+            // The library also needs refusals, which tell it of later terms.
+            self.quorum_agrees(ask, false).await;
+            let now = self.voter.position().await?.vote;
+            if now != before.vote {
+                return Ok(());
+            }
+        }
         self.voter.consensus.trigger().elect().await
     }
 
     /// Asks all voters at once. Returns as soon as enough have agreed, or when all have answered or timed out.
-    async fn quorum_would_grant(&self, question: Question, hears_all: bool) -> bool {
+    async fn quorum_agrees<F>(&self, ask: impl Fn(Client) -> F, hears_all: bool) -> bool
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
         let membership = {
             let metrics = self.voter.consensus.metrics();
             let metrics = metrics.borrow();
@@ -235,17 +264,13 @@ impl Election {
             let configs = membership.get_joint_config();
             configs.iter().all(|voters| has_quorum(voters, granted))
         };
-        let deadline = 2 * self.voter.lease;
         let mut asked = JoinSet::new();
         for raft_id in membership.voter_ids().filter(|id| *id != self.raft_id) {
             let Some(peer) = membership.get_node(&raft_id) else {
                 continue;
             };
-            let client = self.network.clone().new_client(raft_id, peer).await;
-            asked.spawn(async move {
-                let answer = client.would_grant(question, deadline).await;
-                matches!(answer, Ok(true)).then_some(raft_id)
-            });
+            let answer = ask(self.network.client(raft_id, peer));
+            asked.spawn(async move { answer.await.then_some(raft_id) });
         }
         let mut granted = BTreeSet::from([self.raft_id]);
         while hears_all || !enough(&granted) {

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use openraft::network::RaftNetworkFactory;
 use serde::{Deserialize, Serialize};
 use swarmlet_core::divergence::StateHash;
 use swarmlet_core::state::State;
@@ -266,7 +265,7 @@ impl Comparison {
             let metrics = metrics.borrow();
             *metrics.membership_config.membership().get_node(&raft_id)?
         };
-        let client = self.network.clone().new_client(raft_id, &peer).await;
+        let client = self.network.client(raft_id, &peer);
         match client.compare(query, DEADLINE).await {
             Ok(excerpt) => excerpt,
             Err(error) => {

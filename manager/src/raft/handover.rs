@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
-use openraft::network::RaftNetworkFactory;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::batch::{Batcher, DEADLINE, from_fatal};
+use super::batch::{Batcher, from_fatal};
 use super::error::{Leader, ProposeError};
+use super::leadership::DEADLINE;
 use super::leadership::Metrics;
 use super::members::voters;
 use super::network::Network;
@@ -70,7 +70,7 @@ impl HandOver {
             vote: vote.map_err(from_fatal)?,
             last_log: self.raft.data_metrics().borrow().last_log,
         };
-        let client = self.network.clone().new_client(successor, &peer).await;
+        let client = self.network.client(successor, &peer);
         match client.take_over(summons, self.lease).await {
             Ok(true) => {}
             Ok(false) => return Err(ProposeError::NoQuorum),

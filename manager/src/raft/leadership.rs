@@ -6,13 +6,21 @@ use std::time::Duration;
 
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::election::Voter;
 use super::error::Leader;
 use super::peer_liveness::PeerLiveness;
 use super::types::{Consensus, Peer};
+
+/// How long a proposal or a read waits without a quorum. Users are promised an answer within two seconds, and the answer
+/// still has to reach them.
+pub(crate) const DEADLINE: Duration = Duration::from_millis(1_800);
+
+/// How much longer it waits for a quorum that answers. The largest entry needs 7.5 s to reach six followers over one
+/// link of 10 Mbit/s, and a command waits for 15 s.
+const SLOW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The leader and its term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -55,6 +63,23 @@ pub(crate) fn office(metrics: &Metrics, liveness: &PeerLiveness) -> Office {
         Office::Leader
     } else {
         Office::Isolated
+    }
+}
+
+/// Waits for `work` for [`DEADLINE`], and longer while this manager leads and reaches a quorum.
+pub(crate) async fn while_leading<T>(
+    mut leadership: watch::Receiver<Leadership>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let lost = async {
+        sleep(DEADLINE).await;
+        // Each result ends the wait.
+        let _ = timeout(SLOW_DEADLINE, leadership.wait_for(|now| !now.is_self)).await;
+    };
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = lost => None,
     }
 }
 
@@ -128,13 +153,15 @@ pub(crate) async fn follow(
             changed = metrics.changed() => if changed.is_err() {
                 break;
             },
-            _ = clock.tick() => {}
+            due = clock.tick() => this.liveness.slack.note_timer(due),
         }
         let Ok(silence) = this.voter.silence().await else {
             break;
         };
         let mut now = leadership(&metrics.borrow_and_update(), &this.liveness);
-        if !now.is_self && silence.is_none_or(|silence| silence > this.patience) {
+        if !now.is_self
+            && silence.is_none_or(|silence| silence > this.patience + this.liveness.slack.get())
+        {
             now.leader = None;
         }
         leadership_out.send_if_modified(|before| {

@@ -31,9 +31,9 @@ use super::witness::{Testimony, Witness};
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 /// One record, the sealed [`Head`].
 const HEAD: TableDefinition<'_, (), &[u8]> = TableDefinition::new("head");
-/// Size limit for the entries of one replication message. It is far below the 16 MiB that the receiver accepts, and
-/// enough for eight of the largest batches.
-const READ_LIMIT_BYTES: usize = 4 << 20;
+/// Size limit for the entries of one replication message. The library reads them again for each heartbeat while they are
+/// on their way. A single entry may be larger.
+const READ_LIMIT_BYTES: usize = 256 << 10;
 
 /// Everything about the log except its entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

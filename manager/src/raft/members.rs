@@ -14,10 +14,10 @@ use openraft::raft::ClientWriteResponse;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::batch::{DEADLINE, from_fatal};
+use super::batch::from_fatal;
 use super::error::{Leader, MembersError, ProposeError};
 use super::handover::HandOver;
-use super::leadership::{self, Metrics, Office, has_quorum, quorum};
+use super::leadership::{self, DEADLINE, Metrics, Office, has_quorum, quorum};
 use super::peer_liveness::PeerLiveness;
 use super::types::{Consensus, Peer, TypeConfig};
 
@@ -242,10 +242,12 @@ impl Members {
 
     async fn change(&self, change: ChangeMembers<u64, Peer>) -> Result<(), MembersError> {
         // The change writes two entries, one after the other, and so needs twice the time.
-        let written: Written =
-            tokio::time::timeout(2 * DEADLINE, self.raft.change_membership(change, false))
-                .await
-                .map_err(|_| ProposeError::NoQuorum)?;
+        let written: Written = tokio::time::timeout(
+            2 * (DEADLINE + self.liveness.slack.get()),
+            self.raft.change_membership(change, false),
+        )
+        .await
+        .map_err(|_| ProposeError::NoQuorum)?;
         match written {
             Ok(_) => Ok(()),
             Err(RaftError::Fatal(fatal)) => Err(from_fatal(fatal).into()),

@@ -23,6 +23,7 @@
 //!   a disaster recovery ([`go_on_alone`]) have no influence any more.
 //! - A leader never removes itself from the voters. It transfers its leadership first ([`handover`]).
 //! - A manager does not participate while another manager with the same number runs elsewhere ([`duplicate`]).
+//! - Slow links and processors make the time limits longer, and cause no election ([`slack`], [`replication`]).
 //! - No manager leads after its start without an election. Current reads ([`Raft::linearizable`]) always ask a
 //!   quorum.
 
@@ -46,9 +47,11 @@ mod open;
 mod peer_liveness;
 mod quorum_check;
 mod recovery;
+mod replication;
 mod reserve;
 mod seal;
 mod server;
+mod slack;
 mod snapshot;
 mod storage;
 mod time;
@@ -72,6 +75,7 @@ use swarmlet_core::model::{Timestamp, Version};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1::raft_server::RaftServer;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::batch::Committed;
@@ -85,21 +89,21 @@ pub use self::recovery::go_on_alone;
 pub(crate) use self::recovery::start_from;
 pub use self::server::RaftService;
 
-use self::batch::{Batcher, DEADLINE, from_fatal};
+use self::batch::{Batcher, from_fatal};
 use self::disk_space::FreeSpace;
 use self::election::Voter;
 use self::error::failure;
 use self::events::Events;
 use self::fingerprint::{Comparison, Marks};
 use self::incarnation::Incarnation;
-use self::leadership::Office;
+use self::leadership::{Office, has_quorum, while_leading};
 use self::members::Members;
 use self::network::Network;
 use self::peer_liveness::PeerLiveness;
 use self::time::Time;
 use self::types::{Consensus, Peer};
 
-/// Pause before the followers are asked again to confirm the leader. A refused connection fails at once.
+/// Pause between two looks at whether slow followers have confirmed the leader.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
 /// A manager's Raft node. Clones are handles to the same node.
@@ -215,29 +219,65 @@ impl Raft {
     ///
     /// [`ProposeError::NotLeader`], or [`ProposeError::NoQuorum`] if too few managers confirm that this one leads.
     pub async fn linearizable(&self) -> Result<Arc<State>, ProposeError> {
+        let began = Instant::now();
         let confirmed = async {
-            // The library waits only one heartbeat for the followers, and a follower answers nothing while it syncs.
-            loop {
-                match self.inner.consensus.ensure_linearizable().await {
-                    Err(LibraryError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))
-                        if self.office() != Office::Isolated => {}
-                    result => return result,
+            match self.inner.consensus.ensure_linearizable().await {
+                Ok(_) => Ok(()),
+                Err(LibraryError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
+                    self.confirmed_since(began).await
                 }
-                tokio::time::sleep(CONFIRM_PAUSE).await;
+                Err(LibraryError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
+                    Err(self.not_leader())
+                }
+                Err(LibraryError::Fatal(fatal)) => Err(from_fatal(fatal)),
             }
         };
-        match tokio::time::timeout(DEADLINE, confirmed).await {
-            Ok(Ok(_)) => Ok(self.state()),
-            Err(_) | Ok(Err(LibraryError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => {
-                Err(ProposeError::NoQuorum)
+        let confirmed = while_leading(self.watch_leadership(), confirmed).await;
+        confirmed
+            .unwrap_or(Err(ProposeError::NoQuorum))
+            .map(|()| self.state())
+    }
+
+    /// Raft's read index for followers that need longer than the one heartbeat for which the library waits. A quorum must
+    /// accept appends that were sent after `began`. All committed entries must be applied, and one of this leader.
+    async fn confirmed_since(&self, began: Instant) -> Result<(), ProposeError> {
+        let Inner {
+            consensus,
+            liveness,
+            ..
+        } = &*self.inner;
+        let read = consensus.with_raft_state(|state| (*state.vote_ref(), state.committed));
+        let (vote, committed) = read.await.map_err(from_fatal)?;
+        loop {
+            let metrics = consensus.metrics().borrow().clone();
+            match leadership::office(&metrics, liveness) {
+                Office::Leader if metrics.vote == vote => {}
+                Office::Leader | Office::Follower => return Err(self.not_leader()),
+                Office::Isolated => return Err(ProposeError::NoQuorum),
             }
-            Ok(Err(LibraryError::APIError(CheckIsLeaderError::ForwardToLeader(_)))) => {
-                Err(ProposeError::NotLeader {
-                    leader: self.inner.leadership.borrow().leader,
-                })
+            let following = liveness.following(vote, began);
+            let configs = metrics.membership_config.membership().get_joint_config();
+            let applied = metrics.last_applied;
+            if configs.iter().all(|voters| has_quorum(voters, &following))
+                && applied >= committed
+                && applied.is_some_and(|entry| entry.leader_id == *vote.leader_id())
+            {
+                return Ok(());
             }
-            Ok(Err(LibraryError::Fatal(fatal))) => Err(from_fatal(fatal)),
+            tokio::time::sleep(CONFIRM_PAUSE).await;
         }
+    }
+
+    fn not_leader(&self) -> ProposeError {
+        ProposeError::NotLeader {
+            leader: self.inner.leadership.borrow().leader,
+        }
+    }
+
+    /// How much longer than usual managers must be waited for at present.
+    #[must_use]
+    pub fn slack(&self) -> Duration {
+        self.inner.liveness.slack.get()
     }
 
     /// Watches which manager leads.

@@ -74,7 +74,12 @@ impl Raft {
 
         let stop = CancellationToken::new();
         let leadership = watch::Sender::new(Leadership::default());
-        let batcher = Batcher::start(consensus.clone(), Arc::clone(&time), stop.clone());
+        let batcher = Batcher::start(
+            consensus.clone(),
+            Arc::clone(&time),
+            leadership.subscribe(),
+            stop.clone(),
+        );
         let hand_over = HandOver {
             raft_id,
             raft: consensus.clone(),

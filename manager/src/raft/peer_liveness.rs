@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::slack::Slack;
+use super::types::Vote;
+
 /// Shared by all clients of the other managers. The clients write, everything else reads.
 #[derive(Debug)]
 pub(crate) struct PeerLiveness {
@@ -13,6 +16,9 @@ pub(crate) struct PeerLiveness {
     /// A manager that is silent for longer than this counts as unreachable.
     patience: Duration,
     answered: Mutex<BTreeMap<u64, Instant>>,
+    /// The vote and the start of the latest append that each manager has accepted.
+    followed: Mutex<BTreeMap<u64, (Vote, Instant)>>,
+    pub(crate) slack: Slack,
 }
 
 impl PeerLiveness {
@@ -21,6 +27,8 @@ impl PeerLiveness {
             own,
             patience,
             answered: Mutex::default(),
+            followed: Mutex::default(),
+            slack: Slack::default(),
         }
     }
 
@@ -31,13 +39,33 @@ impl PeerLiveness {
 
     /// A manager that is silent for longer than this counts as unreachable.
     pub(crate) fn patience(&self) -> Duration {
-        self.patience
+        self.patience + self.slack.get()
+    }
+
+    /// Records that a manager has accepted the vote of an append that was sent at this time.
+    pub(crate) fn follows(&self, raft_id: u64, vote: Vote, sent: Instant) {
+        let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        if followed.get(&raft_id).is_none_or(|(_, at)| *at < sent) {
+            followed.insert(raft_id, (vote, sent));
+        }
+    }
+
+    /// Returns the managers that had no later vote at `moment`, including this one.
+    pub(crate) fn following(&self, vote: Vote, moment: Instant) -> BTreeSet<u64> {
+        let followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = followed
+            .iter()
+            .filter(|(_, (its, sent))| *its == vote && *sent > moment);
+        current
+            .map(|(raft_id, _)| *raft_id)
+            .chain([self.own])
+            .collect()
     }
 
     /// Returns the managers that answered recently, including this one.
     pub(crate) fn reachable(&self) -> BTreeSet<u64> {
-        let now = Instant::now();
-        self.those(|at| now.duration_since(at) <= self.patience)
+        let (now, patience) = (Instant::now(), self.patience());
+        self.those(|at| now.duration_since(at) <= patience)
     }
 
     /// Returns the managers that answered after `moment`, including this one.

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use openraft::network::RaftNetworkFactory;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -54,7 +53,7 @@ pub(crate) async fn ask(
         let Some(peer) = membership.get_node(&raft_id) else {
             continue;
         };
-        let client = network.clone().new_client(raft_id, peer).await;
+        let client = network.client(raft_id, peer);
         asked.spawn(async move {
             let answer = client.would_grant(Question::nothing(), DEADLINE).await;
             answer.is_ok().then_some(raft_id)

@@ -4,6 +4,7 @@
 //! invalid.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::error::RaftError;
 use openraft::raft::AppendEntriesRequest;
@@ -22,8 +23,8 @@ use super::time::Time;
 use super::types::{Consensus, TypeConfig};
 use super::wire::{self, Ends, WireError};
 
-/// Size limit of a message: a snapshot chunk or 4 MiB of entries, with room for one more entry of the largest size
-/// and the encoding.
+/// Size limit of a message: the 4 MiB that version 0.2 sends at once, with room for one more entry of the largest
+/// size and the encoding.
 pub(crate) const MESSAGE_LIMIT_BYTES: usize = 16 << 20;
 
 type Append = AppendEntriesRequest<TypeConfig>;
@@ -104,6 +105,7 @@ impl RaftService {
         let body = wire::encode(self.ends(), answer)
             .map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(v1::RaftMessage {
+            slack_ms: 0,
             body,
             time_ms: None,
         }))
@@ -122,8 +124,13 @@ impl v1::raft_server::Raft for RaftService {
         &self,
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
-        let time = request.get_ref().time_ms;
+        let v1::RaftMessage {
+            time_ms: time,
+            slack_ms,
+            ..
+        } = *request.get_ref();
         let message: Append = self.decode(request)?;
+        self.voter.slack().hear(Duration::from_millis(slack_ms));
         if let Some(time) = time {
             self.time.hear(Timestamp(time));
         }

@@ -13,6 +13,7 @@ mod releases;
 #[path = "../../../integration-tests/src/seed.rs"]
 mod seed;
 mod single;
+mod sluggish;
 mod state;
 #[path = "../../../integration-tests/src/time_limit.rs"]
 mod time_limit;

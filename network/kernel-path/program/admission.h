@@ -98,6 +98,40 @@ VERIFIED_ONCE int has_signature(const struct opening *o)
 	return false;
 }
 
+// Removes the padding between the options of the saved SYN. Those of macOS and iOS then take 20 bytes instead of 24.
+VERIFIED_ONCE int pack_options(struct opening *o)
+{
+	enum { END, NOP };
+	if (!o)
+		return 0;
+	// The verifier does not follow numbers in a map, and so need not try each sum of lengths.
+	volatile __u8 *packed = &o->zero[0], *left = &o->zero[1], *has_ended = &o->zero[2];
+#pragma nounroll
+	for (int i = 0; i < 40; i++) {
+		__u8 byte = o->options[i];
+		o->options[i] = END;
+		if (!*left) {
+			if (byte == NOP || *has_ended)
+				continue;
+			__u8 len = i < 39 ? o->options[i + 1] : 0;
+			if (byte == END || len < 2) {
+				*has_ended = true;
+				continue;
+			}
+			*left = len;
+		}
+		__u64 at = *packed;
+		asm volatile("" : "+r"(at));
+		if (at < 40)
+			o->options[at] = byte;
+		*packed += 1;
+		*left -= 1;
+	}
+	o->syn.doff = 5 + (*packed + 3) / 4;
+	*packed = *left = *has_ended = 0;
+	return 0;
+}
+
 // Deals with what an earlier connection with this key has left.
 VERIFIED_ONCE int make_way(struct __sk_buff *skb, const struct packet *packet)
 {
@@ -161,6 +195,8 @@ CALLED int from_outside_or_container(struct __sk_buff *skb, const struct packet 
 	}
 	if (is_with_stack(skb, &p->key) || !save_syn(skb, p, o, 0) || has_signature(o) || !admit(o->origin, p->now))
 		return PASS;
+	if (!has_room_for_option(&o->syn))
+		pack_options(o);
 	if (!(has_front ? aim_at_front(skb, &p->key, o) : aim(&p->key, &p->key, &turn, o)) || !store(&p->key, o)) {
 		leave_to_stack(&p->key, o);
 		return PASS;

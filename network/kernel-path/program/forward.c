@@ -77,4 +77,12 @@ int swarmlet_path(struct __sk_buff *skb)
 	return carry(skb, &p, f);
 }
 
+// At the egress of the loopback device, for the daemon's frames only: see src/segment.rs.
+SEC("classifier")
+int swarmlet_inject(struct __sk_buff *skb)
+{
+	__u32 device;
+	return bpf_skb_load_bytes(skb, ETH_ALEN + 2, &device, sizeof(device)) ? DROP : bpf_redirect(device, BPF_F_INGRESS);
+}
+
 char LICENSE[] SEC("license") = "Dual MIT/GPL";

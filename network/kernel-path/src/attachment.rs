@@ -26,6 +26,7 @@ const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
 const CLSACT_HANDLE: u32 = 0xffff_0000;
 const CLSACT_PARENT: u32 = 0xffff_fff1;
 const INGRESS: u32 = 0xffff_fff2;
+const EGRESS: u32 = 0xffff_fff3;
 const ETH_P_IP: u16 = 0x0800;
 
 /// The priority and the handle. Filters with lower numbers see packets first, and those that `tc` numbers, later.
@@ -55,6 +56,27 @@ pub(crate) fn attach(
     device: u32,
     program: BorrowedFd<'_>,
 ) -> io::Result<()> {
+    add(netlink, device, filter(device, INGRESS, INFO), program)
+}
+
+/// Runs `work` while a program gets the frames of one protocol that leave the device.
+pub(crate) fn at_egress(
+    netlink: &mut Netlink,
+    (device, protocol): (u32, u16),
+    program: BorrowedFd<'_>,
+    work: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let filter = filter(device, EGRESS, NUMBER << 16 | u32::from(protocol.to_be()));
+    add(netlink, device, filter.clone(), program)?;
+    work().and(netlink.command(RTM_DELTFILTER, 0, &filter))
+}
+
+fn add(
+    netlink: &mut Netlink,
+    device: u32,
+    filter: Vec<u8>,
+    program: BorrowedFd<'_>,
+) -> io::Result<()> {
     let qdisc = [
         header(device, CLSACT_HANDLE, CLSACT_PARENT, 0),
         encode(TCA_KIND, b"clsact\0"),
@@ -69,13 +91,13 @@ pub(crate) fn attach(
         encode(TCA_BPF_NAME, b"swarmlet\0"),
         encode(TCA_BPF_FLAGS, &TCA_BPF_FLAG_ACT_DIRECT.to_ne_bytes()),
     ];
-    let request = [filter(device), encode(TCA_OPTIONS, &options.concat())];
+    let request = [filter, encode(TCA_OPTIONS, &options.concat())];
     netlink.command(RTM_NEWTFILTER, CREATE, &request.concat())
 }
 
 /// Leaves the qdisc, which other programs may use.
 pub(crate) fn detach(netlink: &mut Netlink, device: u32) -> io::Result<()> {
-    netlink.command(RTM_DELTFILTER, 0, &filter(device))
+    netlink.command(RTM_DELTFILTER, 0, &filter(device, INGRESS, INFO))
 }
 
 /// Whether the device has been deleted since it was listed.
@@ -83,9 +105,9 @@ pub(crate) fn is_gone(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::NODEV.raw_os_error())
 }
 
-fn filter(device: u32) -> Vec<u8> {
+fn filter(device: u32, parent: u32, info: u32) -> Vec<u8> {
     [
-        header(device, NUMBER, INGRESS, INFO),
+        header(device, NUMBER, parent, info),
         encode(TCA_KIND, b"bpf\0"),
     ]
     .concat()

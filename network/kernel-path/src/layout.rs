@@ -19,7 +19,6 @@ pub(crate) const MAX_CONTAINERS: usize = 1 << 16;
 pub(crate) const MAX_OPEN_PORTS: usize = 1 << 17;
 pub(crate) const MAX_PUBLISHED: usize = 1 << 14;
 pub(crate) const MAX_FRONTS: usize = 1 << 14;
-pub(crate) const MAX_FLOWS: usize = 1 << 18;
 // These are half of their maps, which also contain the entries of the previous plan for a while.
 pub(crate) const MAX_NETWORKS: usize = 4096;
 pub(crate) const MAX_PEERS: usize = 2048;

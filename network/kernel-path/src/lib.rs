@@ -55,18 +55,20 @@
 //! | the peer has another key, or does not know the client yet | the host's stack gets this connection |
 //! | a SYN has no room for the option or is signed by TCP, or a map is full | the host's stack gets this connection |
 //! | a flood of SYNs | after 4,096 unfinished handshakes in a second, the host's stack gets the SYNs; it has SYN cookies |
-//! | a container vanishes | SYNs move on; the next packet of each connection is answered with a reset |
+//! | a container vanishes | SYNs move on; both ends of each connection get a reset |
 //! | a host vanishes | the same, but connections wait for 30 s, or for 3 s once the host has left the plan |
 //! | two connections would look the same to a container | the later one gets another source port, also if the program does not carry the earlier one |
 //! | a SYN has the ports of an open connection | it is answered with a challenge ACK (RFC 5961) |
 //! | the uplink has a smaller MTU than the veth | the MSS is clamped, and ICMP errors are translated |
-//! | a connection is silent | it ends after 5 days; after one FIN, after an hour; if a FIN is unacknowledged, after 150 s |
-//! | another program removes the filter | connections that send before it is restored, within a second, may be reset |
-//! | the daemon is down | the last plan stays, with retries and ejection, but no connection expires |
+//! | a connection is silent | it gets a keepalive every 2 minutes; it ends after 5 days without a packet of the client; after one FIN, after an hour; if a FIN is unacknowledged, after 150 s |
+//! | another program removes the filter | connections that send before it is restored, within a second or after a quiet time within 15 s, may be reset |
+//! | the daemon is down | the last plan stays, with retries and ejection, but no connection expires or gets a keepalive |
+//! | the host's firewall blocks a published port | only the program reaches it; `firewall` finds and reports this |
 //!
 //! # Limits
 //!
 //! - A host carries about 118,000 connections, and opens 64,511 to one peer. `layout` has the limits of a plan.
+//!   `capacity` has smaller ones.
 //! - The code protects the SYN. Later packets between hosts are as safe as plain TCP: an attacker who can forge a host's
 //!   address must guess a port and a sequence number. So must a container outside the plan, which the engine masquerades.
 //! - A recorded SYN can be replayed while the key lasts. The answers go to the host that has signed it.
@@ -74,14 +76,15 @@
 //!   repeated SYN, and ends in the host's stack.
 //! - Both directions of a connection must use the same uplink.
 //! - The program sends no ICMP errors. If the MTU of a host's own uplink shrinks, open connections may stall.
-//! - A reset needs a packet to answer, so a client that only waits does not learn that its target has vanished.
 //! - Packets with IP options, and fragments that overtake the first one, go to the host's stack.
 //! - The relay cannot open a connection with the addresses and ports of one that the program carries.
 //! - An upgrade that changes the maps (`layout::VERSION`) ends all connections.
 
 mod attachment;
+mod capacity;
 mod census;
 mod error;
+mod firewall;
 mod host;
 mod label;
 mod layout;
@@ -96,11 +99,13 @@ mod plan;
 mod probe;
 mod program;
 mod report;
+mod segment;
 mod store;
 mod sweep;
 mod system;
 mod tables;
 
+pub use capacity::Capacity;
 pub use error::KernelPathError;
 pub use path::KernelPath;
 pub use plan::{

@@ -10,6 +10,7 @@ use crate::netlink::{ACK, DUMP, Netlink, attribute, encode, number, number_attri
 const RTM_GETLINK: u16 = 18;
 const RTM_GETADDR: u16 = 22;
 const RTM_GETROUTE: u16 = 26;
+const IFLA_ADDRESS: u16 = 1;
 const IFLA_MTU: u16 = 4;
 const IFLA_LINK: u16 = 5;
 const IFLA_MASTER: u16 = 10;
@@ -36,6 +37,7 @@ pub(crate) struct Link {
     pub(crate) index: u32,
     pub(crate) mtu: u32,
     pub(crate) is_ethernet: bool,
+    pub(crate) hardware_address: [u8; 6],
     pub(crate) is_bridge: bool,
     pub(crate) master: Option<u32>,
     /// Of a veth that is up at both ends, and leads to another namespace.
@@ -129,6 +131,9 @@ fn parse_link(body: &[u8]) -> Option<Link> {
     let is_live_veth = kind == Some(b"veth\0") && number(header, 8)? & IFF_LOWER_UP != 0;
     let namespace = number_attribute(attributes, IFLA_LINK_NETNSID).filter(|_| is_live_veth);
     Some(Link {
+        hardware_address: attribute(attributes, IFLA_ADDRESS)
+            .and_then(|it| it.try_into().ok())
+            .unwrap_or_default(),
         index,
         mtu: number_attribute(attributes, IFLA_MTU)?,
         is_ethernet: u16::from_ne_bytes([header[2], header[3]]) == ARPHRD_ETHER,

@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use crate::layout::Answer;
 
-/// A closed port is noticed after this time and `OVERDUE`.
-const EVERY: Duration = Duration::from_millis(500);
+/// While there is traffic. A closed port is noticed after this time and `OVERDUE`.
+pub(crate) const EVERY: Duration = Duration::from_millis(500);
 /// After a probe without an answer.
 const AGAIN: Duration = Duration::from_millis(250);
 /// A new peer gets its plan at about the same time as this host, so the first probes follow each other closely.
 const AT_FIRST: Duration = Duration::from_millis(50);
 const FIRST_PROBES: u32 = 20;
+/// Traffic that has fallen back looks like none, and must return soon.
+const CLOSED_EVERY: Duration = Duration::from_secs(5);
 const OVERDUE: Duration = Duration::from_millis(1500);
 /// A daemon that was stopped for a while must not judge by one probe.
 const MIN_MISSED: u32 = 4;
@@ -66,9 +68,10 @@ impl Liveness {
         lasts(self.ignored, span, now)
     }
 
-    pub(crate) fn next_probe(&self, now: Instant) -> Instant {
+    pub(crate) fn next_probe(&self, now: Instant, usual: Duration) -> Instant {
         let pause = match self.unanswered {
-            None => EVERY,
+            None => usual,
+            Some(_) if self.answers == Some(false) && usual > EVERY => usual.min(CLOSED_EVERY),
             Some(missed) if self.answers.is_none() && missed.count < FIRST_PROBES => AT_FIRST,
             Some(_) => AGAIN,
         };
@@ -104,7 +107,7 @@ mod tests {
         reply: impl Fn(Answer, u32) -> Answer,
     ) {
         for number in peer.last.any_at + 1.. {
-            now = peer.next_probe(now).max(now);
+            now = peer.next_probe(now, EVERY).max(now);
             if now > end {
                 return;
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use aya::maps::{HashMap, MapData, MapError};
+use aya::maps::{HashMap, IterableMap as _, MapData, MapError};
 use aya::{Ebpf, Pod};
 
 use crate::system;
@@ -40,6 +40,10 @@ impl<K: Pod + Default, V: Pod + Default> Map<K, V> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             result => result.map(|()| true),
         }
+    }
+
+    pub(crate) fn max_entries(&self) -> io::Result<u32> {
+        Ok(self.0.map().info().map_err(to_io)?.max_entries())
     }
 
     pub(crate) fn entries(&self) -> io::Result<Vec<(K, V)>> {

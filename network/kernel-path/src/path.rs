@@ -6,7 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
+use crate::capacity::{Capacity, SMALL_PLAN};
 use crate::census::{Census, Snapshot};
+use crate::firewall::Firewall;
 use crate::host::{Host, Needs};
 use crate::label::{front_number, target_number};
 use crate::layout::Counter;
@@ -30,6 +32,12 @@ const SURVEY_SOON: Duration = Duration::from_millis(100);
 const VETH_EXPECTED_FOR: Duration = Duration::from_secs(10);
 /// A lost device or peer starts a sweep at once.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// After this time without a plan, a new connection or data, surveys and sweeps are only this frequent.
+const QUIET: Duration = Duration::from_secs(15);
+/// Traffic after a quiet time is noticed this late.
+const QUIET_PAUSE: Duration = Duration::from_secs(5);
+/// Enough for a handshake within a busy host.
+const HANDSHAKE: Duration = Duration::from_millis(100);
 /// Pauses grow with the time that the work takes, so that it needs at most 5 % of a processor.
 const PAUSE_FACTOR: u32 = 20;
 /// Probes for many peers are sent together.
@@ -43,6 +51,12 @@ pub struct KernelPath {
     program: Program,
     store: Store,
     peers: Peers,
+    pins: Pins,
+    firewall: Firewall,
+    keepalive_after: Duration,
+    /// When it last had a new plan, a new connection or data.
+    active_at: Instant,
+    opened: u64,
     /// `None` while the plan of an earlier process is in force.
     plan: Option<Plan>,
     needs: Needs,
@@ -69,7 +83,7 @@ impl KernelPath {
     ///
     /// # Errors
     /// The kernel is too old, or does not permit it.
-    pub fn start(file_system: &Path) -> Result<Self, KernelPathError> {
+    pub fn start(file_system: &Path, capacity: Capacity) -> Result<Self, KernelPathError> {
         let peers =
             Peers::new().map_err(KernelPathError::system("open a raw socket for probes"))?;
         let (mut netlink, pins) = locate(file_system)?;
@@ -78,7 +92,7 @@ impl KernelPath {
         let is_first = !pins.own().exists();
         fs::create_dir_all(pins.own())
             .map_err(KernelPathError::system("create the directory for the maps"))?;
-        let (program, mut object) = Program::load(&pins.own()).inspect_err(|_| {
+        let (program, mut object) = Program::load(&pins.own(), capacity).inspect_err(|_| {
             if is_first && let Err(error) = pins.remove_own() {
                 tracing::warn!(%error, "cannot remove the unused maps of the kernel path");
             }
@@ -96,6 +110,11 @@ impl KernelPath {
             program,
             store,
             peers,
+            pins,
+            firewall: Firewall::default(),
+            keepalive_after: sweep::KEEPALIVE_AFTER,
+            active_at: now,
+            opened: 0,
             plan: None,
             needs: Needs::default(),
             needs_changed_at: now,
@@ -110,6 +129,11 @@ impl KernelPath {
         })
     }
 
+    /// Sets how long a connection is idle before it gets a keepalive.
+    pub fn set_keepalive(&mut self, after: Duration) {
+        self.keepalive_after = after;
+    }
+
     /// Uses this plan for all new connections. Only differences are written. Call `maintain` next.
     ///
     /// # Errors
@@ -117,6 +141,11 @@ impl KernelPath {
     pub fn apply(&mut self, plan: &Plan) -> Result<(), KernelPathError> {
         let now = Instant::now();
         if self.plan.as_ref() != Some(plan) {
+            if Capacity::of(plan) == Capacity::Full {
+                self.enlarge()?;
+            }
+            self.firewall.follow(plan);
+            self.note_activity(now);
             let needs = Needs::of(plan);
             if self
                 .plan
@@ -144,17 +173,29 @@ impl KernelPath {
     /// # Errors
     /// The kernel refused a call.
     pub fn maintain(&mut self) -> Result<Duration, KernelPathError> {
+        let opened = self.store.count(Counter::Opened).unwrap_or(self.opened);
+        if std::mem::replace(&mut self.opened, opened) != opened {
+            self.note_activity(Instant::now());
+        }
+        self.peers.is_quiet = self.active_at.elapsed() > QUIET;
         let followed = self.follow_plan();
+        let checked =
+            self.firewall
+                .check(&self.host, &mut self.netlink, &mut self.program.injector);
         let began = Instant::now();
         if began >= self.next_sweep {
             let swept = self.sweep();
-            self.next_sweep = began + SWEEP_EVERY.max(began.elapsed() * PAUSE_FACTOR);
+            self.next_sweep = began
+                + self
+                    .unless_quiet(SWEEP_EVERY)
+                    .max(began.elapsed() * PAUSE_FACTOR);
             swept.map_err(KernelPathError::system("remove expired connections"))?;
         }
+        checked.map_err(KernelPathError::system("test the host's firewall"))?;
         let next = followed?.map_or(self.next_sweep, |next| next.min(self.next_sweep));
         Ok(next
             .saturating_duration_since(Instant::now())
-            .clamp(MIN_PAUSE, SURVEY_EVERY))
+            .clamp(MIN_PAUSE, self.unless_quiet(SURVEY_EVERY).min(QUIET_PAUSE)))
     }
 
     /// Counts the connections. One that has carried no data for `idle_after` is not busy.
@@ -169,6 +210,8 @@ impl KernelPath {
         }
         let mut report = Report {
             totals: self.totals(census.active).map_err(failed())?,
+            firewalled: self.firewall.blocked(),
+            is_quiet: self.peers.is_quiet,
             ..Report::default()
         };
         let mut unnamed = census.targets.clone();
@@ -228,6 +271,47 @@ impl KernelPath {
             .map_err(KernelPathError::system("detach the program"))?;
         pins.remove_all()
             .map_err(KernelPathError::system("remove the maps"))
+    }
+
+    fn note_activity(&mut self, now: Instant) {
+        (self.active_at, self.peers.is_quiet) = (now, false);
+        self.next_survey = self.next_survey.min(now + SURVEY_AT_LEAST);
+    }
+
+    fn unless_quiet(&self, pause: Duration) -> Duration {
+        if self.peers.is_quiet { QUIET } else { pause }
+    }
+
+    /// Replaces small maps. The host's stack gets new connections meanwhile. Open ones keep `flows`, and so its size.
+    fn enlarge(&mut self) -> Result<(), KernelPathError> {
+        let failed = || KernelPathError::system("enlarge the maps");
+        if self.store.labels.live().max_entries().map_err(failed())? > SMALL_PLAN {
+            return Ok(());
+        }
+        (self.plan, self.is_written) = (None, false);
+        self.store.write(&Tables::default()).map_err(failed())?;
+        std::thread::sleep(HANDSHAKE);
+        let has_flows = !self.store.flows.entries().map_err(failed())?.is_empty();
+        for (name, _) in Capacity::Small.reduced() {
+            let pin = self.pins.own().join(name);
+            if pin.exists() && !(name == "flows" && has_flows) {
+                fs::remove_file(pin).map_err(failed())?;
+            }
+        }
+        let (program, mut object) = Program::load(&self.pins.own(), Capacity::Full)?;
+        let mut store = Store::new(&mut object).map_err(failed())?;
+        store
+            .labels
+            .extend(self.store.labels.written())
+            .map_err(failed())?;
+        let tallies = self.store.tallies.live().entries().map_err(failed())?;
+        store
+            .tallies
+            .extend(&tallies.into_iter().collect())
+            .map_err(failed())?;
+        program.take_over(&mut self.netlink).map_err(failed())?;
+        (self.program, self.store) = (program, store);
+        Ok(())
     }
 
     /// Brings the maps in line with the plan, the devices and the peers. Returns when that is due again.
@@ -297,9 +381,11 @@ impl KernelPath {
             SURVEY_EVERY
         };
         self.next_survey = began
-            + pause
-                .max(began.elapsed() * PAUSE_FACTOR)
-                .min(SURVEY_AT_LEAST);
+            + self.unless_quiet(
+                pause
+                    .max(began.elapsed() * PAUSE_FACTOR)
+                    .min(SURVEY_AT_LEAST),
+            );
         if host != self.host {
             (self.host, self.is_written) = (host, false);
         }
@@ -314,14 +400,25 @@ impl KernelPath {
             links::links(&mut self.netlink)?
         };
         let world = World {
-            devices: &links.iter().map(|link| link.index).collect(),
+            devices: &links.iter().map(|link| (link.index, *link)).collect(),
+            keepalive_after: self.keepalive_after,
             lost: &self
                 .plan
                 .as_ref()
                 .map(|plan| self.peers.lost(plan))
                 .unwrap_or_default(),
         };
-        sweep::sweep(&mut self.store, &snapshot, &world)?;
+        let frames = sweep::sweep(&mut self.store, &snapshot, &world)?;
+        if let Err(error) = self.program.injector.inject(&mut self.netlink, &frames) {
+            tracing::warn!(%error, "cannot send the keepalives and resets of the kernel path");
+        }
+        if snapshot
+            .flows
+            .iter()
+            .any(|(_, flow)| snapshot.now.since(flow.data_at) < QUIET)
+        {
+            self.note_activity(Instant::now());
+        }
         self.peers.connected = snapshot
             .flows
             .iter()
@@ -330,6 +427,7 @@ impl KernelPath {
         if !self.is_written {
             return Ok(());
         }
+        self.leave_uplinks(&snapshot)?;
         let used = snapshot.targets();
         let is_kept =
             |target: &u64| self.tables.labels.contains_key(target) || used.contains(target);
@@ -339,6 +437,24 @@ impl KernelPath {
             census.targets.retain(|target, _| is_kept(target));
         }
         Ok(())
+    }
+
+    /// Detaches the program from former uplinks once they have no connections.
+    fn leave_uplinks(&mut self, snapshot: &Snapshot) -> io::Result<()> {
+        let openings = snapshot
+            .openings
+            .iter()
+            .filter(|(_, it)| it.is_alive(snapshot.now));
+        let mut used = self.host.used();
+        used.extend(openings.flat_map(|(key, it)| [key.device, it.to.device]));
+        used.extend(snapshot.flows.iter().map(|(key, _)| key.device));
+        for &device in self.store.uplinks.written().keys() {
+            if !used.contains(&device) && attachment::attached(&mut self.netlink, device)?.is_some()
+            {
+                attachment::detach(&mut self.netlink, device)?;
+            }
+        }
+        self.store.uplinks.retain(|device, _| used.contains(device))
     }
 
     fn totals(&self, active: u64) -> io::Result<Totals> {

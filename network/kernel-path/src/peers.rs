@@ -1,4 +1,7 @@
 //! Probes the peers of the plan, and former peers that still have connections.
+//!
+//! Without traffic, all peers together get one probe a second. If the first client then meets a closed port, its
+//! repeated SYN goes to the next target, or to the host's stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::host::Host;
 use crate::layout::Answer;
-use crate::liveness::Liveness;
+use crate::liveness::{EVERY, Liveness};
 use crate::probe::Prober;
 use crate::store::Store;
 use crate::{Key, Plan};
@@ -17,7 +20,11 @@ const LOST_AFTER: Duration = Duration::from_secs(30);
 /// For a host that has also left the plan.
 const FORMER_LOST_AFTER: Duration = Duration::from_secs(3);
 
+/// For a peer with idle connections, which must end if it is lost.
+const CONNECTED_EVERY: Duration = Duration::from_secs(5);
+
 pub(crate) struct Peers {
+    pub(crate) is_quiet: bool,
     prober: Prober,
     all: BTreeMap<Ipv4Addr, Liveness>,
     /// The hosts that had connections at the last sweep, with this host's address in them.
@@ -27,6 +34,7 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
+            is_quiet: false,
             prober: Prober::open()?,
             all: BTreeMap::new(),
             connected: BTreeMap::new(),
@@ -56,6 +64,12 @@ impl Peers {
             .answers
             .retain(|&peer, _| sources.contains_key(&peer.into()))?;
         let now = Instant::now();
+        let in_turn = Duration::from_secs(sources.len() as u64);
+        let usual = |peer: &Ipv4Addr| match self.is_quiet {
+            true if self.connected.contains_key(peer) => in_turn.min(CONNECTED_EVERY),
+            true => in_turn,
+            false => EVERY,
+        };
         for (peer, source) in sources {
             let ip = peer.octets();
             store.answers.create(ip, Answer::default)?;
@@ -69,7 +83,7 @@ impl Peers {
                 Liveness::new(was_reachable.then_some(true), answer)
             });
             liveness.observe(answer, now);
-            if liveness.next_probe(now) > now {
+            if liveness.next_probe(now, usual(&peer)) > now {
                 continue;
             }
             liveness.probed(now);
@@ -81,8 +95,8 @@ impl Peers {
         }
         Ok(self
             .all
-            .values()
-            .map(|liveness| liveness.next_probe(now))
+            .iter()
+            .map(|(peer, liveness)| liveness.next_probe(now, usual(peer)))
             .min())
     }
 

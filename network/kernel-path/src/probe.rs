@@ -8,14 +8,13 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::label::sip_hash;
 use crate::layout::Ticks;
+use crate::segment::{SYN, Segment};
 use crate::{Key, PORT};
 
 const SOURCE_PORT: u16 = 1024;
 const OPTION_KIND: u8 = 253;
 const OPTION_LEN: u8 = 20;
 const OPTION_V1: u32 = 1;
-const TCP: u8 = 6;
-const SYN: u8 = 2;
 
 /// Probes for lost hosts wait for ARP in this buffer, and must not keep the others from being sent.
 const BUFFER_LEN: usize = 8 << 20;
@@ -61,31 +60,15 @@ fn packet(key: Key, source: Ipv4Addr, peer: Ipv4Addr, now: Ticks) -> Vec<u8> {
         &code[..4],
     ]
     .concat();
-    let len = 20 + OPTION_LEN;
-    let mut tcp = [
-        &start[..],
-        &[0; 4],
-        &[(len / 4) << 4, SYN, 0xff, 0xff],
-        &[0; 4],
-        &option,
-    ]
-    .concat();
-    let sum = checksum(&[&addresses[..], &[0, TCP, 0, len], &tcp].concat());
-    tcp[16..18].copy_from_slice(&sum.to_be_bytes());
-    // The kernel fills in the checksum of this header.
-    let ip = [0x45, 0, 0, 20 + len, 0, 0, 0x40, 0, 64, TCP, 0, 0];
-    [&ip[..], &addresses, &tcp].concat()
-}
-
-fn checksum(bytes: &[u8]) -> u16 {
-    let words = bytes
-        .as_chunks()
-        .0
-        .iter()
-        .map(|&word| u32::from(u16::from_be_bytes(word)));
-    let sum: u32 = words.sum();
-    let sum = (sum & 0xffff) + (sum >> 16);
-    !((sum & 0xffff) + (sum >> 16)) as u16
+    let segment = Segment {
+        from: SocketAddrV4::new(source, SOURCE_PORT),
+        to: SocketAddrV4::new(peer, PORT),
+        seq: now.0,
+        ack: 0,
+        flags: SYN,
+        options: &option,
+    };
+    segment.packet()
 }
 
 #[cfg(test)]
@@ -104,7 +87,10 @@ mod tests {
         };
         let first = probe(2, 5);
         assert_eq!(first.len(), usize::from(first[3]));
-        assert_eq!(checksum(&[&first[12..], &[0, TCP, 0, 40]].concat()), 0);
+        assert_eq!(
+            crate::segment::checksum(&[&first[12..], &[0, 6, 0, 40]].concat()),
+            0
+        );
         assert_ne!(first[54..], probe(2, 6)[54..]);
         assert_ne!(first[54..], probe(3, 5)[54..]);
     }

@@ -9,19 +9,21 @@ use aya::programs::{ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
 
 use crate::netlink::Netlink;
-use crate::{KernelPathError, attachment, links};
+use crate::segment::Injector;
+use crate::{Capacity, KernelPathError, attachment, links};
 
 const NAME: &str = "swarmlet_path";
 
 pub(crate) struct Program {
     descriptor: OwnedFd,
+    pub(crate) injector: Injector,
     id: u32,
 }
 
 impl Program {
     /// Uses the maps that are pinned in the directory, and creates the missing ones there. The object has the maps.
-    pub(crate) fn load(pins: &Path) -> Result<(Self, Ebpf), KernelPathError> {
-        load(pins).map_err(|source| KernelPathError::Load {
+    pub(crate) fn load(pins: &Path, capacity: Capacity) -> Result<(Self, Ebpf), KernelPathError> {
+        load(pins, capacity).map_err(|source| KernelPathError::Load {
             release: rustix::system::uname()
                 .release()
                 .to_string_lossy()
@@ -64,14 +66,32 @@ fn for_each_filter(
     Ok(())
 }
 
-fn load(pins: &Path) -> Result<(Program, Ebpf), Box<dyn Error + Send + Sync>> {
-    let mut object = EbpfLoader::new()
+fn load(pins: &Path, capacity: Capacity) -> Result<(Program, Ebpf), Box<dyn Error + Send + Sync>> {
+    let mut loader = EbpfLoader::new();
+    for (name, entries) in capacity.reduced() {
+        loader.map_max_entries(name, entries);
+    }
+    let mut object = loader
         // The program reads no structure of the kernel.
         .btf(None)
         .default_map_pin_directory(pins)
         .load(include_bytes_aligned!("../program/forward.o"))?;
+    let (descriptor, id) = load_one(&mut object, NAME)?;
+    let injector = Injector::new(load_one(&mut object, "swarmlet_inject")?.0);
+    Ok((
+        Program {
+            descriptor,
+            injector,
+            id,
+        },
+        object,
+    ))
+}
+
+/// Returns the descriptor and the id.
+fn load_one(object: &mut Ebpf, name: &str) -> Result<(OwnedFd, u32), Box<dyn Error + Send + Sync>> {
     let program: &mut SchedClassifier = object
-        .program_mut(NAME)
+        .program_mut(name)
         .ok_or("the object has no program")?
         .try_into()?;
     match program.load() {
@@ -83,11 +103,10 @@ fn load(pins: &Path) -> Result<(Program, Ebpf), Box<dyn Error + Send + Sync>> {
         }
         result => result?,
     }
-    let program = Program {
-        descriptor: program.fd()?.as_fd().try_clone_to_owned()?,
-        id: program.info()?.id(),
-    };
-    Ok((program, object))
+    Ok((
+        program.fd()?.as_fd().try_clone_to_owned()?,
+        program.info()?.id(),
+    ))
 }
 
 /// The verifier's log has thousands of lines, and ends with the reason and with statistics.

@@ -15,6 +15,10 @@ pub struct Report {
     pub totals: Totals,
     /// Targets that have left the plan and still have connections.
     pub removed: Vec<(FrontAddress, TargetReport)>,
+    /// The published ports whose clients the host's firewall keeps from the host's stack.
+    pub firewalled: Vec<u16>,
+    /// Neither a plan nor data has come for a while, so the next report will hardly differ.
+    pub is_quiet: bool,
 }
 
 /// The state of a front.

@@ -16,7 +16,7 @@ use crate::tables::Tables;
 
 pub(crate) struct Store {
     settings: Mirror<u32, Settings>,
-    uplinks: Mirror<u32, u32>,
+    pub(crate) uplinks: Mirror<u32, u32>,
     addresses: Mirror<Ip, u32>,
     networks: Mirror<Prefix, u32>,
     pub(crate) peers: Mirror<Ip, Peer>,

@@ -1,13 +1,16 @@
-//! Ends the connections whose end the program cannot see. It removes all others itself.
+//! Ends the connections whose end the program cannot see. It removes all others itself. Keeps idle ones known to
+//! the network.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use crate::PORT;
 use crate::census::Snapshot;
-use crate::layout::{Flow, Label, MAX_FLOWS, Ticks, Tuple};
+use crate::layout::{Flow, Label, Ticks, Tuple};
+use crate::links::Link;
+use crate::segment::{ACK, Segment};
 use crate::store::Store;
 
 /// As in Linux's connection tracking.
@@ -18,18 +21,26 @@ const HALF_CLOSED: Duration = Duration::from_secs(3600);
 const UNREPEATED: Duration = Duration::from_secs(150);
 /// The program writes and deletes the two entries of a connection within microseconds.
 const ALONE: Duration = Duration::from_secs(2);
-/// The rest is for the connections that begin between two sweeps.
-const CROWDED: usize = MAX_FLOWS / 10 * 9;
+/// AWS forgets a connection after 350 s without a packet. This leaves time for a second keepalive.
+pub(crate) const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
 
 /// What connections depend on.
 pub(crate) struct World<'a> {
-    pub(crate) devices: &'a BTreeSet<u32>,
+    pub(crate) devices: &'a BTreeMap<u32, Link>,
+    pub(crate) keepalive_after: Duration,
     /// With the time for which they have been silent.
     pub(crate) lost: &'a BTreeMap<Ipv4Addr, Duration>,
 }
 
+/// Returns the frames to inject.
+///
 /// `world` must be newer than `snapshot`, or the devices of new connections could be missing.
-pub(crate) fn sweep(store: &mut Store, snapshot: &Snapshot, world: &World<'_>) -> io::Result<()> {
+pub(crate) fn sweep(
+    store: &mut Store,
+    snapshot: &Snapshot,
+    world: &World<'_>,
+) -> io::Result<Vec<Vec<u8>>> {
+    let mut frames = Vec::new();
     let now = snapshot.now;
     let flows: HashMap<Tuple, Flow> = snapshot.flows.iter().copied().collect();
     for (key, flow) in &snapshot.flows {
@@ -39,7 +50,20 @@ pub(crate) fn sweep(store: &mut Store, snapshot: &Snapshot, world: &World<'_>) -
             Some(other)
                 if flow.is_from_client() && is_dead([(key, flow), (&back, other)], world, now) =>
             {
-                end(store, [(key, flow), (&back, other)])?;
+                let directions = [(key, flow), (&back, other)];
+                if is_unchanged(store, key, flow)? {
+                    end(store, directions)?;
+                    // An end that only waits sends nothing that the program could answer with a reset.
+                    frames.extend(
+                        directions
+                            .iter()
+                            .filter_map(|(key, it)| world.bare_ack(key, it.next as u32, it.ack)),
+                    );
+                }
+            }
+            Some(other) if needs_keepalive((key, flow), other, world, now) => {
+                // The client's answer goes all the way to the target.
+                frames.extend(world.bare_ack(&back, flow.ack.wrapping_sub(1), other.ack));
             }
             None if now.since(flow.data_at) > ALONE
                 && !store.flows.get(&back)?.as_ref().is_some_and(is_partner)
@@ -56,7 +80,40 @@ pub(crate) fn sweep(store: &mut Store, snapshot: &Snapshot, world: &World<'_>) -
             store.openings.remove(key)?;
         }
     }
-    store.set_crowded_at(if flows.len() > CROWDED { now.0 } else { 0 })
+    // The rest is for the connections that begin between two sweeps.
+    let crowded = store.flows.max_entries()? as usize / 10 * 9;
+    store.set_crowded_at(if flows.len() > crowded { now.0 } else { 0 })?;
+    Ok(frames)
+}
+
+impl World<'_> {
+    /// `None` if the device has vanished.
+    fn bare_ack(&self, key: &Tuple, seq: u32, ack: u32) -> Option<Vec<u8>> {
+        let address = |ip: [u8; 4], port| SocketAddrV4::new(ip.into(), u16::from_be_bytes(port));
+        let segment = Segment {
+            from: address(key.source, key.source_port),
+            to: address(key.destination, key.destination_port),
+            seq,
+            ack,
+            flags: ACK,
+            options: &[],
+        };
+        Some(segment.frame_at(self.devices.get(&key.device)?))
+    }
+}
+
+/// Only the first host of a connection sends keepalives. They also keep a living connection from [`IDLE`].
+fn needs_keepalive(
+    (key, client): (&Tuple, &Flow),
+    target: &Flow,
+    world: &World<'_>,
+    now: Ticks,
+) -> bool {
+    client.is_from_client()
+        && peer_of(key, client).is_none()
+        && [client, target]
+            .iter()
+            .all(|it| it.fin == 0 && now.since(it.seen_at) >= world.keepalive_after)
 }
 
 /// The peer from which the packets of an entry come, and this host's address in them.
@@ -69,7 +126,7 @@ pub(crate) fn peer_of(key: &Tuple, flow: &Flow) -> Option<(Ipv4Addr, Ipv4Addr)> 
 fn is_dead(directions: [(&Tuple, &Flow); 2], world: &World<'_>, now: Ticks) -> bool {
     let is_cut = |(key, flow): &(&Tuple, &Flow)| {
         let silence = peer_of(key, flow).and_then(|(peer, _)| world.lost.get(&peer));
-        !world.devices.contains(&key.device)
+        !world.devices.contains_key(&key.device)
             || silence.is_some_and(|&span| now.since(flow.seen_at) >= span)
     };
     let [(_, a), (_, b)] = directions;
@@ -81,7 +138,10 @@ fn is_dead(directions: [(&Tuple, &Flow); 2], world: &World<'_>, now: Ticks) -> b
         (false, true) if is_finished(b, a) => HALF_CLOSED,
         _ => UNREPEATED,
     };
-    directions.iter().any(is_cut) || now.since(a.seen_at).min(now.since(b.seen_at)) > limit
+    // Keepalives count as packets of the target, so only the client shows whether it is still there.
+    directions.iter().any(is_cut)
+        || now.since(a.seen_at) > IDLE
+        || now.since(a.seen_at).min(now.since(b.seen_at)) > limit
 }
 
 /// Whether the key still belongs to the same connection.
@@ -95,9 +155,6 @@ fn is_unchanged(store: &Store, key: &Tuple, flow: &Flow) -> io::Result<bool> {
 /// Like `finish` of the program, but the next packet is answered with a reset. The client's direction comes first.
 fn end(store: &mut Store, directions: [(&Tuple, &Flow); 2]) -> io::Result<()> {
     let [(client_key, client), (target_key, target)] = directions;
-    if !is_unchanged(store, client_key, client)? {
-        return Ok(());
-    }
     for (key, flow) in directions {
         store.closed.set(
             key,
@@ -155,7 +212,8 @@ mod tests {
         };
         change(&mut client, &mut target);
         let world = World {
-            devices: &devices.iter().copied().collect(),
+            devices: &devices.iter().map(|&it| (it, Link::default())).collect(),
+            keepalive_after: KEEPALIVE_AFTER,
             lost: &lost
                 .iter()
                 .map(|&peer| (peer.into(), Duration::from_secs(30)))

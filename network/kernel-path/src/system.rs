@@ -76,6 +76,40 @@ pub(crate) fn entries<K: Pod + Default, V: Pod + Default>(
     }
 }
 
+/// Sends a frame through a packet socket. Filters of the device see `protocol`, whatever the frame's own type is.
+pub(crate) fn send_frame(
+    socket: BorrowedFd<'_>,
+    device: u32,
+    protocol: u16,
+    frame: &[u8],
+) -> io::Result<()> {
+    let to = libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: protocol.to_be(),
+        sll_ifindex: device.cast_signed(),
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 0,
+        sll_addr: [0; 8],
+    };
+    let (socket, bytes, len) = (
+        socket.as_raw_fd(),
+        frame.as_ptr().cast(),
+        size_of_val(&to) as libc::socklen_t,
+    );
+    // SAFETY: the frame and the address are readable for their lengths.
+    checked(unsafe {
+        libc::sendto(
+            socket,
+            bytes,
+            frame.len(),
+            libc::MSG_DONTWAIT,
+            (&raw const to).cast(),
+            len,
+        )
+    } as c_int)
+}
+
 /// Identifies the socket's network namespace. Unlike its inode, the number is never used again.
 pub(crate) fn namespace_cookie(socket: BorrowedFd<'_>) -> io::Result<u64> {
     let mut cookie = 0_u64;

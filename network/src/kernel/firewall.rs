@@ -26,7 +26,7 @@ impl Firewall {
     pub(super) fn set(&mut self, bridges: &[Bridge]) {
         if self.checked.is_none() || bridges != self.bridges {
             self.bridges = bridges.to_vec();
-            self.check();
+            self.check(|_, _| true);
         }
     }
 
@@ -34,7 +34,7 @@ impl Firewall {
     pub(super) fn restore(&mut self) {
         let is_due = self.checked.is_some_and(|at| at.elapsed() >= CHECK_EVERY);
         if is_due && !self.bridges.is_empty() {
-            self.check();
+            self.check(Chain::may_have_rules);
         }
     }
 
@@ -45,9 +45,12 @@ impl Firewall {
         Some(format!("cannot update the rules of iptables: {first}"))
     }
 
-    fn check(&mut self) {
+    fn check(&mut self, is_due: fn(Chain, &[Bridge]) -> bool) {
         // A chain that fails does not hold up the others.
         let failures = CHAINS.map(|chain| {
+            if !is_due(chain, &self.bridges) {
+                return None;
+            }
             let error = update(chain, &self.bridges).err()?;
             Some(format!("{chain}: {error}"))
         });

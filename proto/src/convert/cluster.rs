@@ -8,7 +8,7 @@ use crate::v1;
 
 record!(Cluster {
     id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation,
-    is_backup_key_shown, backup_key, returning;
+    removals, is_backup_key_shown, backup_key, returning;
     created_at = created_at_ms
 });
 record!(ClusterSpec {

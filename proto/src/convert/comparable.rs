@@ -52,6 +52,10 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[2, 151]),
     // cluster.backup_key
     (3, &[2, 460]),
+    // cluster.removals
+    (3, &[2, 470]),
+    // networks.spec.is_auto
+    (3, &[400, 4, 351]),
     // images, blobs, and `stored_image` of the containers of services and tasks
     (2, &[230]),
     (2, &[231]),

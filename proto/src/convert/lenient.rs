@@ -211,6 +211,10 @@ impl LenientReader {
     pub fn observation(&self, message: v1::Observation) -> Observation {
         Observation {
             failing: self.list("failing", message.failing),
+            tried: message.tried.map(|all| {
+                let ids = all.node_ids.iter();
+                ids.filter_map(|id| NodeId::parse(id).ok()).collect()
+            }),
             disks: self.list("disks", message.disks),
             descriptors: message.descriptors.into_iter().map(Into::into).collect(),
             engine: message.engine,

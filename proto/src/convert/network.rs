@@ -3,10 +3,42 @@
 use swarmlet_core::endpoints::{
     NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay, TaskIdentity,
 };
-use swarmlet_core::model::{Attachment, Network, NetworkSpec, ServiceAddress, TaskNetwork};
+use swarmlet_core::model::{
+    Attachment, Forward, Network, NetworkSpec, ServiceAddress, TaskNetwork,
+};
 
-use super::field::{mirrored, nested, record};
+use super::Malformed;
+use super::field::{Field, mirrored, nested, record};
 use crate::v1;
+
+/// Like `record!`, with the field `forward`, which has two fields on the wire.
+macro_rules! forwarded {
+    ($name:ident { $($field:ident),* }) => {
+        impl From<&$name> for v1::$name {
+            fn from(value: &$name) -> Self {
+                Self {
+                    $($field: Field::encode(&value.$field),)*
+                    forward: Field::encode(&value.forward),
+                    is_auto: value.forward == Forward::Auto,
+                }
+            }
+        }
+
+        impl TryFrom<v1::$name> for $name {
+            type Error = Malformed;
+
+            fn try_from(message: v1::$name) -> Result<Self, Malformed> {
+                Ok(Self {
+                    $($field: Field::decode(stringify!($field), message.$field)?,)*
+                    forward: match Field::decode("forward", message.forward)? {
+                        Forward::Proxy if message.is_auto => Forward::Auto,
+                        forward => forward,
+                    },
+                })
+            }
+        }
+    };
+}
 
 mirrored!(NetworkTaskState {
     Placed,
@@ -18,13 +50,12 @@ mirrored!(NetworkTaskState {
 record!(Network {
     id, version, spec, subnet, last; created_at = created_at_ms
 });
-record!(NetworkSpec {
+forwarded!(NetworkSpec {
     name,
     labels,
     internal,
     subnet,
-    mtu,
-    forward
+    mtu
 });
 record!(Attachment { network, aliases });
 record!(ServiceAddress {
@@ -41,11 +72,10 @@ record!(TaskNetwork {
 record!(Relay {
     address; node = node_id
 });
-record!(NetworkTable {
+forwarded!(NetworkTable {
     id,
     name,
     internal,
-    forward,
     subnet,
     services
 });

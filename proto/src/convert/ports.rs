@@ -12,7 +12,6 @@ use crate::v1;
 mirrored!(Protocol { Tcp, Udp });
 mirrored!(PortMode { Ingress, Host });
 mirrored!(ProxyProtocol { V1, V2 });
-mirrored!(Forward { Proxy, Kernel });
 record!(PortTls {
     names,
     raw,
@@ -66,10 +65,20 @@ impl TryFrom<v1::PortRoute> for PortRoute {
     }
 }
 
+impl super::field::FromWire<v1::Forward> for Forward {
+    fn from_wire(value: v1::Forward) -> Option<Self> {
+        match value {
+            v1::Forward::Unspecified => None,
+            v1::Forward::Proxy => Some(Self::Proxy),
+            v1::Forward::Kernel => Some(Self::Kernel),
+        }
+    }
+}
+
 /// The default is absent, so that a specification without the kernel path has the bytes that version 0.1 gives it.
 impl Field<Option<i32>> for Forward {
     fn encode(&self) -> Option<i32> {
-        self.chosen().map(|it| v1::Forward::from(it).into())
+        (*self == Self::Kernel).then_some(v1::Forward::Kernel.into())
     }
 
     fn decode(field: &str, value: Option<i32>) -> Result<Self, Malformed> {

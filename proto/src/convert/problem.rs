@@ -217,6 +217,7 @@ impl From<&Peer> for v1::NodePeer {
             place: Some((&peer.place).into()),
             probe_port: peer.probe_port.into(),
             relay_port: peer.relay_port.into(),
+            is_silent: peer.is_silent,
             manager_address: peer.manager.map(|at| at.to_string()).unwrap_or_default(),
         }
     }
@@ -234,6 +235,7 @@ impl TryFrom<v1::NodePeer> for Peer {
             place: required("place", message.place)?,
             probe_port: port("probe_port", message.probe_port)?,
             relay_port: port("relay_port", message.relay_port)?,
+            is_silent: message.is_silent,
             manager,
         })
     }
@@ -263,6 +265,9 @@ impl From<&Observation> for v1::Observation {
             });
         Self {
             failing: failing.collect(),
+            tried: observation.tried.as_ref().map(|all| v1::TriedNodes {
+                node_ids: all.iter().map(ToString::to_string).collect(),
+            }),
             disks: disks.collect(),
             descriptors: descriptors.collect(),
             engine: observation.engine.clone(),

@@ -90,8 +90,7 @@ pub(super) async fn dial(
 ) -> io::Result<TlsStream<TcpStream>> {
     let connect = async {
         let stream = TcpStream::connect(address).await?;
-        // Messages are small in both directions, so waiting to fill packets would only delay them.
-        stream.set_nodelay(true)?;
+        prepare(&stream)?;
         TlsConnector::from(config).connect(name, stream).await
     };
     match tokio::time::timeout(deadline, connect).await {
@@ -108,6 +107,14 @@ pub(super) async fn dial(
             format!("no answer from {address} within {deadline:?}"),
         )),
     }
+}
+
+/// Keeps small messages from waiting: for a full packet, or behind megabytes in the socket. On a slow link, a ping would
+/// miss its deadline there.
+pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(stream).set_tcp_notsent_lowat(64 << 10)?;
+    stream.set_nodelay(true)
 }
 
 /// Adds the address to an error, because there may be several managers.

@@ -91,7 +91,7 @@ async fn greet(
     identities: &IdentityStore,
     closing: CancellationToken,
 ) -> io::Result<Accepted> {
-    stream.set_nodelay(true)?;
+    super::channel::prepare(&stream)?;
     let acceptor = TlsAcceptor::from(identities.server_config());
     let stream = acceptor.accept(stream).await?;
     let identity = match stream.get_ref().1.peer_certificates() {

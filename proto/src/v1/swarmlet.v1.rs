@@ -4240,6 +4240,9 @@ pub struct NetworkSpec {
     /// Absent: the proxy.
     #[prost(enumeration = "Forward", optional, tag = "350")]
     pub forward: ::core::option::Option<i32>,
+    /// `auto`. It is no value of `forward`, so that version 0.2 reads it as the proxy.
+    #[prost(bool, tag = "351")]
+    pub is_auto: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Attachment {
@@ -4350,6 +4353,9 @@ pub struct Cluster {
     pub incarnation: u64,
     #[prost(bool, tag = "150")]
     pub is_backup_key_shown: bool,
+    /// How many nodes were removed since schema 3.
+    #[prost(uint64, tag = "470")]
+    pub removals: u64,
     #[prost(message, optional, tag = "151")]
     pub returning: ::core::option::Option<Returning>,
     /// Absent: the key is derived from the root key.
@@ -4464,6 +4470,9 @@ pub struct NetworkTable {
     /// Absent: the proxy.
     #[prost(enumeration = "Forward", optional, tag = "350")]
     pub forward: ::core::option::Option<i32>,
+    /// As in NetworkSpec.
+    #[prost(bool, tag = "351")]
+    pub is_auto: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkService {
@@ -7691,6 +7700,14 @@ pub struct Observation {
     pub engine: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "5")]
     pub impairments: ::prost::alloc::vec::Vec<Impairment>,
+    /// The silent peers whose ports it has tried. Absent: it tries all ports all the time.
+    #[prost(message, optional, tag = "6")]
+    pub tried: ::core::option::Option<TriedNodes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TriedNodes {
+    #[prost(string, repeated, tag = "1")]
+    pub node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailingPort {
@@ -7890,6 +7907,9 @@ pub struct NodePeer {
     /// The port on which it accepts connections between containers; zero if it has no container network.
     #[prost(uint32, tag = "400")]
     pub relay_port: u32,
+    /// It is not ready.
+    #[prost(bool, tag = "4")]
+    pub is_silent: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProblemList {
@@ -18480,6 +18500,9 @@ pub struct RaftMessage {
     /// The cluster's time, if the sender is the leader.
     #[prost(uint64, optional, tag = "2")]
     pub time_ms: ::core::option::Option<u64>,
+    /// In an append: how much longer than usual the leader may be silent, because managers or links are slow.
+    #[prost(uint64, tag = "3")]
+    pub slack_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRequest {

@@ -504,6 +504,7 @@ fn secrets_are_not_in_debug_output() {
         format!(
             "{:?}",
             v1::RaftMessage {
+                slack_ms: 0,
                 body: bytes.clone().into(),
                 time_ms: None,
             }

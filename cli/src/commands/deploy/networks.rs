@@ -1,7 +1,7 @@
 //! Compares the networks of the files with those of the cluster.
 
 use anyhow::{Result, bail};
-use swarmlet_core::model::NetworkSpec;
+use swarmlet_core::model::{Forward, NetworkSpec};
 
 use crate::commands::network::unencrypted;
 
@@ -35,7 +35,7 @@ pub(super) fn compare(wanted: &[NetworkSpec], existing: &[&NetworkSpec]) -> Resu
             continue;
         }
         compared.warnings.extend(unencrypted(&new));
-        if old.is_some() && new.forward.is_proxy() {
+        if old.is_some_and(|old| old.forward == Forward::Kernel) {
             compared.warnings.push(format!(
                 "network {name} encrypts only new connections: restart its services to end those of the kernel path"
             ));
@@ -47,7 +47,7 @@ pub(super) fn compare(wanted: &[NetworkSpec], existing: &[&NetworkSpec]) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use swarmlet_core::model::Forward::{self, Kernel, Proxy};
+    use swarmlet_core::model::Forward::{Auto, Kernel, Proxy};
 
     use super::*;
 
@@ -76,6 +76,7 @@ mod tests {
         check(None, proxy(), &[proxy()], &[]);
         check(None, kernel(), &[kernel()], &["not encrypted"]);
         check(Some(proxy()), proxy(), &[], &[]);
+        check(Some(back(Auto, None)), proxy(), &[proxy()], &[]);
         check(Some(kernel()), kernel(), &[], &[]);
         check(Some(proxy()), kernel(), &[kernel()], &["not encrypted"]);
         check(Some(kernel()), proxy(), &[proxy()], &["only new"]);

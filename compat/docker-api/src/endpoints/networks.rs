@@ -177,7 +177,7 @@ pub(crate) fn spec(json: &Value, warnings: &mut Vec<String>) -> Result<NetworkSp
         internal: json["Internal"] == true,
         subnet,
         mtu,
-        forward: Forward::Proxy,
+        forward: Forward::Auto,
     })
 }
 

@@ -1,6 +1,6 @@
 //! Finds problems of nodes from what the nodes report about themselves and each other.
 //!
-//! Nodes continuously try each other's ports, check their own disks, engine and limits, and report the results to
+//! Nodes try each other's ports in turn, check their own disks, engine and limits, and report the results to
 //! the leader. The rules here derive the problems from these reports. From a single node, three situations look
 //! the same: a closed port, a dead node, and a node that cannot reach the managers. The rules tell them apart:
 //!
@@ -10,6 +10,9 @@
 //! | yes | stopped, too | it is down: its state already says so |
 //! | they are refused | stopped | its daemon has stopped, and its containers may run (`silent.rs`) |
 //! | no | stopped | it is cut off from the managers |
+//!
+//! All nodes try a node as soon as it is not ready. What a node has seen of it counts only once it is
+//! [`Observation::tried`].
 //!
 //! Clock readings come with the heartbeats. Problems are part of the state (`Node::problems`), so that every manager
 //! can report them to every node. A node without a session reports what it knows itself.
@@ -62,9 +65,6 @@ const DESCRIPTORS_FREE: u64 = 20;
 /// other host, and the first few are enough to understand it.
 const MAX_PROBLEMS: usize = 20;
 
-/// In clusters with more nodes than this, nodes do not try each other's ports within [`SUSPECT`].
-const PROMPT_NODES: usize = 33;
-
 /// The leader keeps this many failures of one observation: all ports of 333 nodes. A list of this length may have been
 /// cut, so it does not show that other ports answer.
 pub const MAX_FAILING: usize = 1000;
@@ -74,6 +74,9 @@ pub const MAX_FAILING: usize = 1000;
 pub struct Observation {
     /// Ports of other nodes that it fails to connect to.
     pub failing: Vec<Failing>,
+    /// The nodes that are not ready, and whose ports it has tried since it knows that. `None` for a node of version 0.2 or
+    /// older, which tries all ports all the time.
+    pub tried: Option<BTreeSet<NodeId>>,
     /// Its disks.
     pub disks: Vec<DiskSpace>,
     /// Its processes.
@@ -85,6 +88,11 @@ pub struct Observation {
 }
 
 impl Observation {
+    /// Whether `failing` is current for a node that is not ready.
+    fn has_tried(&self, node: &NodeId) -> bool {
+        self.tried.as_ref().is_none_or(|all| all.contains(node))
+    }
+
     /// The same observation some time later, if the node observed nothing new since.
     #[must_use]
     pub fn after(&self, time: Duration) -> Self {
@@ -155,6 +163,8 @@ pub struct Peer {
     pub relay_port: u16,
     /// Where it accepts calls, if it is a manager.
     pub manager: Option<SocketAddr>,
+    /// It is not ready, and the leader needs to know whether its host answers.
+    pub is_silent: bool,
 }
 
 /// Leader-local knowledge about all nodes; it is not replicated.
@@ -168,6 +178,24 @@ pub struct Heard {
     pub clocks: BTreeMap<NodeId, i64>,
     /// Managers whose state differs (see [`crate::divergence`]).
     pub differing: BTreeSet<NodeId>,
+}
+
+impl Heard {
+    /// Judges ready nodes and their ports later by the delay of the managers themselves, through whom all reports pass.
+    pub fn excuse(&mut self, state: &State, delay: Duration) {
+        for (id, age) in &mut self.ages {
+            if *age != LEFT && state.node(id).is_some_and(Node::is_ready) {
+                *age = age.saturating_sub(delay);
+            }
+        }
+        for failing in self
+            .observations
+            .values_mut()
+            .flat_map(|it| &mut it.failing)
+        {
+            failing.lasting = failing.lasting.saturating_sub(delay);
+        }
+    }
 }
 
 /// Updates the problems of all nodes; returns commands only for nodes whose problems changed.
@@ -192,7 +220,7 @@ pub fn judge(state: &State, heard: &Heard, features: &[Feature], now: Timestamp)
             continue;
         }
         let mut found = Vec::from_iter(schema::lacking(node, &in_use));
-        found.extend(self::found(state, heard, node));
+        found.extend(self::found(state, heard, node, now));
         found.extend(clock(node, clocks.get(&node.id).copied()));
         if !is_complete {
             keep_shared(&node.problems, &mut found);
@@ -274,6 +302,7 @@ pub fn peers(state: &State) -> Vec<Peer> {
         place: place(node),
         probe_port: node.description.probe_port,
         relay_port: node.description.relay_port,
+        is_silent: node.status.state != NodeState::Ready,
         manager: node.manager.as_ref().map(|manager| manager.address),
     };
     state.nodes().map(peer).collect()
@@ -320,9 +349,9 @@ pub fn place(node: &Node) -> Place {
 type PortRanges = Vec<(u16, u16)>;
 
 /// The problems of one node, except for its clock.
-fn found(state: &State, heard: &Heard, node: &Node) -> Vec<ProblemKind> {
+fn found(state: &State, heard: &Heard, node: &Node, now: Timestamp) -> Vec<ProblemKind> {
     if node.status.state != NodeState::Ready {
-        let found = cut_off(state, heard, node).or_else(|| silent::find(state, heard, node));
+        let found = cut_off(state, heard, node).or_else(|| silent::find(state, heard, node, now));
         return found.into_iter().collect();
     }
     let Some(observation) = heard.observations.get(&node.id) else {
@@ -334,7 +363,9 @@ fn found(state: &State, heard: &Heard, node: &Node) -> Vec<ProblemKind> {
     }
     // Closed ports that only cost speed are reported separately.
     let mut closed: BTreeMap<(&NodeId, Closed, Option<u16>), PortRanges> = BTreeMap::new();
-    for failing in &observation.failing {
+    // These failures are from the time when the other node was not ready.
+    let is_old = |to| observation.tried.iter().any(|all| all.contains(to));
+    for failing in observation.failing.iter().filter(|it| !is_old(&it.node)) {
         if let Some(ports) = closed_ports(state, heard, failing) {
             let instead = instead(state, node, &observation.failing, failing);
             let key = (&failing.node, failing.found, instead);
@@ -388,7 +419,7 @@ fn closed_ports(state: &State, heard: &Heard, failing: &Failing) -> Option<(u16,
 /// A silent node that every other node reaches is cut off from the managers: the agent that answers the attempts
 /// also sends the heartbeats.
 fn cut_off(state: &State, heard: &Heard, node: &Node) -> Option<ProblemKind> {
-    if state.nodes().count() > PROMPT_NODES || node.description.probe_port == 0 {
+    if node.description.probe_port == 0 {
         return None;
     }
     // The agent of a node that left still answers until its tasks have stopped.
@@ -413,7 +444,7 @@ fn cut_off(state: &State, heard: &Heard, node: &Node) -> Option<ProblemKind> {
             .failing
             .iter()
             .any(|failing| failing.node == node.id && failing.port == ProbedPort::Tasks);
-        if vain {
+        if vain || !(was_cut_off || observation.has_tried(&node.id)) {
             return None;
         }
         asked += 1;

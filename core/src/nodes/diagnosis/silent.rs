@@ -1,18 +1,24 @@
 //! Tells a host whose daemon has stopped from a host that is gone. Only the containers of the first one still run.
 //!
 //! A host answers if any ready node connects to one of its ports, or is refused: a refusal comes from its kernel. Nodes
-//! try these ports all the time, so the result is known while the node is still unknown, and costs no further wait.
+//! try these ports while the node is still unknown, which costs no further wait. If a result is late, the host counts
+//! as answering until it arrives: two writers do more harm than a delay.
 //!
 //! A host that was down without answering stays gone until its daemon reports. It has probably been restarted, and its
 //! tasks start only with the daemon.
 
 use super::{Failing, Heard, MAX_FAILING, Observation, ProbedPort};
-use crate::liveness::LEFT;
-use crate::model::{Closed, Node, NodeState, ProblemKind, Task};
+use crate::liveness::{LEFT, is_overdue};
+use crate::model::{Closed, Node, NodeState, ProblemKind, Task, Timestamp};
 use crate::state::State;
 
 /// The problem of a node that is not ready, if it has tasks and its host answers.
-pub(super) fn find(state: &State, heard: &Heard, node: &Node) -> Option<ProblemKind> {
+pub(super) fn find(
+    state: &State,
+    heard: &Heard,
+    node: &Node,
+    now: Timestamp,
+) -> Option<ProblemKind> {
     let has_left = heard.ages.get(&node.id) == Some(&LEFT);
     let was_gone = node.status.state == NodeState::Down && !node.host_answers();
     if has_left || was_gone || !state.tasks_on(&node.id).any(Task::is_live) {
@@ -23,8 +29,15 @@ pub(super) fn find(state: &State, heard: &Heard, node: &Node) -> Option<ProblemK
     let seen: Vec<_> = ready.map(|one| heard.observations.get(&one.id)).collect();
     // A new leader has not heard all nodes yet, and one of these may be the only node that reaches the host.
     let is_open = seen.is_empty() || seen.iter().any(Option::is_none);
-    let answers = seen.iter().flatten().any(|one| reaches(one, node));
-    (answers || (is_open && node.host_answers())).then_some(ProblemKind::Silent)
+    let (tried, late): (Vec<_>, Vec<_>) = seen
+        .into_iter()
+        .flatten()
+        .partition(|one| one.has_tried(&node.id));
+    let is_assumed = match node.host_answers() {
+        true => is_open || !late.is_empty(),
+        false => !late.is_empty() && is_overdue(state, node, now),
+    };
+    (is_assumed || tried.iter().any(|one| reaches(one, node))).then_some(ProblemKind::Silent)
 }
 
 /// Observations list only failures, so a port that is tried and not listed has answered, unless the list was cut.
@@ -121,6 +134,37 @@ mod tests {
         assert!(!answers(&mut world, &heard([Closed::Dropped; 2])));
         // The host has started again, without its containers.
         assert!(!answers(&mut world, &refused));
+    }
+
+    #[test]
+    fn a_host_that_was_not_tried_yet_is_spared_only_when_its_tasks_would_move() {
+        let mut world = silent();
+        let gone = heard([Closed::Dropped; 2]);
+        let mut late = gone.clone();
+        let untried = Observation {
+            tried: Some([].into()),
+            ..Observation::default()
+        };
+        late.observations.insert(node_id(1), untried);
+        assert!(!answers(&mut world, &late));
+        world.now = world.now.after(Duration::from_secs(3));
+        assert!(answers(&mut world, &late));
+        world.node_is(3, NodeState::Down);
+        assert!(answers(&mut world, &late));
+        assert!(!answers(&mut world, &gone));
+    }
+
+    #[test]
+    fn the_ports_of_a_node_that_has_just_returned_are_not_called_closed() {
+        let mut world = silent();
+        let mut heard = heard([Closed::Dropped; 2]);
+        heard.ages.insert(node_id(3), Duration::ZERO);
+        world.node_is(3, NodeState::Ready);
+        assert_eq!(judge(&world.state, &heard, &[], world.now).len(), 2);
+        for seen in heard.observations.values_mut() {
+            seen.tried = Some([node_id(3)].into());
+        }
+        assert_eq!(judge(&world.state, &heard, &[], world.now), []);
     }
 
     #[test]

@@ -289,8 +289,8 @@ fn only_nodes_that_all_others_try_to_reach_count_as_cut_off() {
         let found = problems(&mut world, &well()).len();
         assert_eq!(found, expected, "{nodes} nodes, port {probe_port}");
     };
-    check(PROMPT_NODES, 29_999, 1);
-    check(PROMPT_NODES + 1, 29_999, 0);
+    check(3, 29_999, 1);
+    check(50, 29_999, 1);
     check(3, 0, 0);
 }
 
@@ -299,6 +299,7 @@ fn nodes_learn_where_to_try_each_other() {
     let found = peers(&three().state);
     let manager = "10.0.0.1:2377".parse().unwrap();
     let expected = (1..=3).map(|number| Peer {
+        is_silent: false,
         place: place(&node(number)),
         probe_port: 29_999,
         relay_port: 2374,

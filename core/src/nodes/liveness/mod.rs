@@ -63,6 +63,12 @@ pub(crate) fn grace(state: &State) -> Duration {
     spec(state).node_unknown_after
 }
 
+/// Whether a node has been unknown for so long that this round may mark it as down.
+pub(crate) fn is_overdue(state: &State, node: &Node, now: Timestamp) -> bool {
+    node.status.state == NodeState::Unknown
+        && now.since(node.status.since) >= spec(state).node_replace_delay
+}
+
 /// Decides which nodes are ready, unknown and down. `heartbeats` has the age of each node's last heartbeat; nodes
 /// that are missing keep their state (see [`ages`]).
 #[must_use]

@@ -27,6 +27,7 @@ fn owner(layout: Layout, relayed: watch::Receiver<Relayed>) -> Owner {
         reports: watch::Sender::default(),
         condition: watch::Sender::new(Condition::Down),
         pid: Arc::default(),
+        failed_hosts: watch::Sender::default(),
         without_unit: Alarm::new(Duty::BalancerUnit),
         outdated: Alarm::new(Duty::BalancerUpgrade),
     }

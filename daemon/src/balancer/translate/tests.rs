@@ -100,6 +100,7 @@ fn reports_sum_up_what_drains() {
         active,
     };
     let summary = |version| Summary {
+        failed_hosts: Vec::new(),
         table_version: version,
         port_errors: vec![PortError {
             listen: 81.into(),

@@ -46,7 +46,7 @@ impl Program for Fake {
         Vec::new()
     }
 
-    fn start(&mut self) -> Result<()> {
+    fn start(&mut self, _: Capacity) -> Result<()> {
         self.kernel().starts += 1;
         self.call("start")?.is_installed = true;
         Ok(())

@@ -105,6 +105,7 @@ pub(in crate::kernel_path) fn tables(
         ports: Some(Arc::new(ports)),
         listening: None,
         networks: Some(Arc::new(Networks {
+            automatic: BTreeSet::new(),
             table: Arc::new(table),
             chosen: inside.map(|_| RANGE).into_iter().collect(),
         })),
@@ -253,4 +254,30 @@ fn each_port_of_a_service_has_the_tasks_that_the_relay_would_choose() {
     check(&tables, &["a1 b2", "b2", ""], None);
     back(&mut tables).bridge = None;
     check(&tables, &[], None);
+}
+
+#[test]
+fn auto_takes_only_services_of_this_host_and_names_no_other() {
+    let automatic = |published, words| {
+        let mut tables = tables(1, published, Some(words));
+        let networks = Arc::make_mut(tables.networks.as_mut().unwrap());
+        networks.automatic = std::mem::take(&mut networks.chosen);
+        tables
+    };
+    let local = automatic(None, "a1 a2");
+    check(&local, &["a1 a2"], None);
+    assert!(local.is_wanted() && plan(&local, &[]).plan.peers.is_empty());
+    assert!(!automatic(None, "a1 b2").is_wanted());
+
+    // A port has made the other hosts peers.
+    let mut mixed = automatic(Some("b9"), "a1");
+    back(&mut mixed).services.extend(network("a2 b3").services);
+    check(&mixed, &["b9", "a1", ""], Some(Hold::OtherHost));
+    assert!(
+        plan(&mixed, &[])
+            .plan
+            .containers
+            .iter()
+            .all(|it| it.host.is_none())
+    );
 }

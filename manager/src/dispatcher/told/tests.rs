@@ -70,8 +70,19 @@ fn of_all_sessions_only_that_of_the_tasks_node_looks_at_a_change() {
         panic!("{messages:?}");
     };
     assert_eq!(tasks.update.len(), 1);
-    // Agents are not told about the status of nodes.
-    assert_eq!(sessions.messages(lose(9)), []);
+    // Agents learn only that they must try its ports.
+    let messages = sessions.messages(lose(9));
+    assert!(messages.iter().all(|it| matches!(it.1, To::Peers(_))));
+    assert_eq!(
+        sessions
+            .common
+            .peers
+            .peers
+            .iter()
+            .filter(|it| it.is_silent)
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -92,9 +103,13 @@ fn what_all_nodes_are_told_is_made_once() {
     let removed = Command::RemoveNode { id: node_id(NODES) };
     sessions.told.pop();
     let messages = sessions.messages(removed);
-    assert_eq!(messages.len() + 1, NODES as usize);
+    assert_eq!(messages.len(), 2 * (NODES as usize - 1));
+    assert_ne!(before.table.kernel_key, sessions.common.table.kernel_key);
     for (_, message) in messages {
-        assert!(matches!(message, To::Peers(_)), "{message:?}");
+        assert!(
+            matches!(message, To::Peers(_) | To::Table(_)),
+            "{message:?}"
+        );
     }
 }
 

@@ -313,13 +313,13 @@ async fn replication_reads_a_bounded_amount() {
     let (mut log, _machine) = open(dir.path(), RAFT_ID, Expect::Anything).unwrap();
     let large = |index| Entry {
         log_id: log_id(index),
-        payload: EntryPayload::Normal(Payload(vec![7; 1 << 20].into())),
+        payload: EntryPayload::Normal(Payload(vec![7; 64 << 10].into())),
     };
     log.blocking_append((0..10).map(large)).await.unwrap();
     let mut reader = log.get_log_reader().await;
     let read = reader.limited_get_log_entries(2, 10).await.unwrap();
     assert_eq!(read.first().map(|entry| entry.log_id.index), Some(2));
-    assert_eq!(read.len(), 3, "just below 4 MiB");
+    assert_eq!(read.len(), 3, "just below 256 KiB");
     assert_eq!(reader.try_get_log_entries(2..10).await.unwrap().len(), 8);
 }
 

@@ -33,6 +33,7 @@ pub(in crate::raft) fn init() -> Command {
             schema: Cluster::SCHEMA,
             next_raft_id: 1,
             incarnation: 0,
+            removals: 0,
             is_backup_key_shown: false,
             backup_key: None,
             returning: None,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -24,6 +25,10 @@ pub(in crate::raft) struct Network {
 struct Inner {
     listeners: Mutex<BTreeMap<SocketAddr, Listener>>,
     cut: watch::Sender<BTreeSet<(SocketAddr, SocketAddr)>>,
+    /// The time for a kilobyte on the uplink of a manager, and the delay after it.
+    slowness: Mutex<(Duration, Duration)>,
+    /// Until when each uplink is busy.
+    busy: Mutex<BTreeMap<SocketAddr, Instant>>,
 }
 
 #[derive(Clone)]
@@ -81,6 +86,26 @@ impl Network {
         });
     }
 
+    pub(in crate::raft) fn slow_down(&self, megabits: u32, delay: Duration) {
+        *self.inner.slowness.lock().unwrap() = (Duration::from_millis(8) / megabits, delay);
+    }
+
+    /// Waits until bytes have left a manager, and returns when they arrive.
+    async fn transmit(&self, from: SocketAddr, length: usize) -> Option<Instant> {
+        let (per_kilobyte, delay) = *self.inner.slowness.lock().unwrap();
+        if per_kilobyte.is_zero() {
+            return None;
+        }
+        let left = {
+            let mut busy = self.inner.busy.lock().unwrap();
+            let until = busy.entry(from).or_insert_with(Instant::now);
+            *until = Instant::now().max(*until) + per_kilobyte.mul_f64(length as f64 / 1e3);
+            *until
+        };
+        sleep_until(left).await;
+        Some(left + delay)
+    }
+
     pub(in crate::raft) fn heal(&self) {
         self.inner.cut.send_modify(BTreeSet::clear);
     }
@@ -118,13 +143,32 @@ impl Network {
         mut input: ReadHalf<DuplexStream>,
         mut output: WriteHalf<DuplexStream>,
     ) {
-        let mut buffer = vec![0; BUFFER];
-        while let Ok(length @ 1..) = input.read(&mut buffer).await {
-            self.wait_for_link(from, to).await;
-            if output.write_all(&buffer[..length]).await.is_err() {
-                return;
+        let (wire, mut arriving) = mpsc::channel(64);
+        let send = async move {
+            let mut buffer = vec![0; BUFFER];
+            while let Ok(length @ 1..) = input.read(&mut buffer).await {
+                let arrival = self.transmit(from, length).await;
+                if wire
+                    .send((arrival, buffer[..length].to_vec()))
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
             }
-        }
+        };
+        let receive = async move {
+            while let Some((arrival, bytes)) = arriving.recv().await {
+                if let Some(arrival) = arrival {
+                    sleep_until(arrival).await;
+                }
+                self.wait_for_link(from, to).await;
+                if output.write_all(&bytes).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::join!(send, receive);
     }
 
     async fn wait_for_link(&self, from: SocketAddr, to: SocketAddr) {

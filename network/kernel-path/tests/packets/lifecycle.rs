@@ -151,3 +151,30 @@ fn remove_leaves_nothing() {
         }
     });
 }
+
+#[test]
+fn a_plan_for_one_host_has_no_uplink_and_its_connections_survive_larger_maps() {
+    in_world(|world| {
+        world.host1.stop_daemon();
+        HOST1
+            .inside(|| KernelPath::remove(&world.host1.pins))
+            .unwrap();
+        world
+            .host1
+            .start_with(swarmlet_kernel_path::Capacity::Small);
+        let mut local = crate::world::plan(HOST1, [Way::Service.front(&[A2])]);
+        (local.peers, local.published) = Default::default();
+        world.host1.apply(local.clone());
+        let connection = Way::Service.connect();
+        assert_eq!((connection.server.as_str(), programs("eth0")), (A2.name, 0));
+
+        world.serve_both(&[A2, B1]);
+        connection.ping();
+        assert_eq!(world.host1.target(Way::Service, A2).active, 1);
+        assert_eq!(Way::Published.tally(2).len(), 2);
+
+        world.host1.apply(local);
+        wait_for(0, || programs("eth0"));
+        connection.transfer();
+    });
+}

@@ -131,8 +131,8 @@ fn connections_to_a_lost_host_are_reset() {
         assert_eq!(world.host1.report().removed.len(), 2);
         wait_for(0, || world.host1.report().totals.active);
         for connection in connections {
-            let error = connection.try_ping().unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+            // The client only waits.
+            wait_for(Some(ErrorKind::ConnectionReset), || connection.error());
         }
     });
 }
@@ -152,6 +152,68 @@ fn idle_connections_outlast_empty_plans_behind_firewalls() {
         assert_eq!(world.host1.report().totals.active, 2);
         for connection in connections {
             connection.ping();
+        }
+    });
+}
+
+#[test]
+fn the_syn_of_a_mac_reaches_another_host() {
+    in_world(|world| {
+        world.serve_both(&[B1]);
+        let [mut wire, mut arrivals] = [ROUTER, B1].map(Capture::on);
+        let (mss, scale, times) = ([2, 4, 5, 0], [3, 3, 6], [8, 10, 1, 0, 1, 7, 0, 0, 0, 0]);
+        let syn = Segment {
+            options: [&mss[..], &[1], &scale, &[1, 1], &times, &[4, 2, 0, 0]].concat(),
+            ..Segment::syn(SocketAddrV4::new(NOWHERE, 5000), Way::Published.address())
+        };
+        Sender::on(CLIENT).send(&syn);
+        let packed = [&mss[..], &scale, &times, &[4, 2, 0]].concat();
+        assert_eq!(arrivals.find(|seen| seen.from == syn.from).options, packed);
+        wire.find(|seen| seen.to == syn.from && seen.flags == SYN | ACK);
+    });
+}
+
+#[test]
+fn a_keepalive_passes_the_whole_way_of_an_idle_connection() {
+    in_world(|world| {
+        world.serve_both(&[B1]);
+        let connections = WAYS.map(Way::connect);
+        // After the delayed ACKs.
+        thread::sleep(Duration::from_millis(500));
+        let captures = [B1; 2].map(Capture::on);
+        world
+            .host1
+            .call(|path| path.as_mut().unwrap().set_keepalive(Duration::ZERO));
+        for (connection, mut arrivals) in connections.into_iter().zip(captures) {
+            wait_for(true, || {
+                arrivals
+                    .drain()
+                    .iter()
+                    .any(|seen| seen.from == connection.seen_as)
+            });
+            connection.transfer();
+        }
+    });
+}
+
+#[test]
+fn a_firewall_in_front_of_the_proxy_is_reported() {
+    in_world(|world| {
+        let trusts_peer = format!("ip saddr {} accept; tcp dport 80 reject", HOST2.address);
+        for (rules, expected) in [
+            ("iifname eth0 tcp dport 80 drop", vec![80]),
+            (
+                "ct state invalid drop; tcp dport 80 ct state new accept; drop",
+                vec![],
+            ),
+            (&trusts_peer, vec![80]),
+            ("tcp dport 81 drop", vec![]),
+        ] {
+            HOST1.filter("input", rules);
+            world.serve([]);
+            world.serve_both(&[A2]);
+            assert_eq!(world.host1.report().firewalled, expected, "{rules}");
+            assert_eq!(Way::Published.connect().server, A2.name);
         }
     });
 }

@@ -112,6 +112,10 @@ impl Connection {
         })
     }
 
+    pub(crate) fn error(&self) -> Option<io::ErrorKind> {
+        self.stream.take_error().unwrap().map(|it| it.kind())
+    }
+
     pub(crate) fn local(&self) -> SocketAddrV4 {
         let address = SockRef::from(&self.stream).local_addr().unwrap();
         address.as_socket_ipv4().unwrap()

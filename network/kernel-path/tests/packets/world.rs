@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use rustix::mount::{MountFlags, mount};
 use swarmlet_kernel_path::{
-    Carriage, Container, Front, FrontAddress, KernelPath, Key, Network, Peer, Place, Plan,
-    Published, Report, Target, TargetReport,
+    Capacity, Carriage, Container, Front, FrontAddress, KernelPath, Key, Network, Peer, Place,
+    Plan, Published, Report, Target, TargetReport,
 };
 
 use crate::isolated::isolated;
@@ -240,8 +240,12 @@ impl Host {
     }
 
     pub(crate) fn start_daemon(&self) {
+        self.start_with(Capacity::Full);
+    }
+
+    pub(crate) fn start_with(&self, capacity: Capacity) {
         let pins = self.pins.clone();
-        self.call(move |path| *path = Some(KernelPath::start(&pins).unwrap()));
+        self.call(move |path| *path = Some(KernelPath::start(&pins, capacity).unwrap()));
     }
 
     pub(crate) fn stop_daemon(&self) {
@@ -275,7 +279,7 @@ impl Host {
         targets.find(|found| found.id == target.name).unwrap()
     }
 
-    fn call<T: Send + 'static>(
+    pub(crate) fn call<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Option<KernelPath>) -> T + Send + 'static,
     ) -> T {

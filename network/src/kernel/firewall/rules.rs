@@ -65,6 +65,10 @@ impl Chain {
         }
     }
 
+    pub(super) fn may_have_rules(self, bridges: &[Bridge]) -> bool {
+        self == Self::Forward || !self.wanted("", bridges).is_empty()
+    }
+
     /// The rules for these bridges in the order in which they must be added, each after the command that adds it.
     /// `listed` is the output of `iptables -S` for this chain.
     pub(super) fn wanted(self, listed: &str, bridges: &[Bridge]) -> Vec<(&'static str, String)> {

@@ -397,6 +397,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 next_raft_id,
                 incarnation,
                 is_backup_key_shown,
+                removals: incarnation / 3,
                 backup_key,
                 returning,
             },

@@ -28,7 +28,7 @@ pub(super) fn network() -> impl Strategy<Value = Network> {
         labels(),
         any::<(bool, Option<u32>)>(),
         option::of(subnet()),
-        forward(),
+        one_of(&[Forward::Proxy, Forward::Kernel, Forward::Auto]),
     )
         .prop_map(
             |(name, labels, (internal, mtu), subnet, forward)| NetworkSpec {
@@ -156,7 +156,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         any::<bool>(),
         subnet(),
         vec(service, 0..3),
-        forward(),
+        one_of(&[Forward::Proxy, Forward::Kernel, Forward::Auto]),
     )
         .prop_map(
             |(id, name, internal, subnet, services, forward)| NetworkTable {

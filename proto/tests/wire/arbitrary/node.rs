@@ -155,6 +155,7 @@ pub(crate) fn peer() -> impl Strategy<Value = Peer> {
         probe_port: ports.0,
         relay_port: ports.1,
         manager,
+        is_silent: ports.0 < ports.1,
     })
 }
 
@@ -192,6 +193,9 @@ pub(crate) fn observation() -> impl Strategy<Value = Observation> {
     )
         .prop_map(
             |(failing, disks, descriptors, engine, impairments)| Observation {
+                tried: engine
+                    .as_ref()
+                    .map(|_| failing.iter().map(|it| it.node.clone()).collect()),
                 impairments,
                 failing,
                 disks,

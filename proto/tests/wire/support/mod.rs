@@ -90,6 +90,7 @@ impl v1::raft_server::Raft for WhoCalls {
         };
         let body = text.into_bytes().into();
         Ok(Response::new(v1::RaftMessage {
+            slack_ms: 0,
             body,
             time_ms: None,
         }))
