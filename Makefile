@@ -26,7 +26,7 @@ stages = +@times=; for stage in $(1); do \
 	test-units test-scenarios test-raft test-daemons test-crates test-prepare-long test-slow test-simulation \
 	test-other-hosts test-kernel test-docker test-programs test-s3 \
 	faults-doc generate kernel-program record-interfaces static deny \
-	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-binaries
+	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-scale bench-binaries
 
 help: ## Lists the targets.
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 14
@@ -240,7 +240,7 @@ faults-doc: test-build ## Writes target/faults.md from the measurements of the l
 # A test takes half a minute on an emulated processor. These depend most on the kernel; `TESTS=::` runs all.
 TESTS = data_and_the_clients_address data_arrives_without_offloads both_ends_learn_a_small_mtu a_padded_rst \
 	all_targets_refuse a_deleted_container a_connection_of_the_relay a_draining_target \
-	work_without_the_daemon remove_leaves_nothing
+	work_without_the_daemon remove_leaves_nothing the_syn_of_a_mac a_firewall_in_front a_lost_host_are_reset
 test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 13, in virtual machines (as root; not in CI).
 	$(TEST) --config 'target.$(TRIPLE).runner = ["$(CURDIR)/integration-tests/on-kernels"]' --test packets -- --test-threads=1 $(TESTS)
 
@@ -254,7 +254,7 @@ BENCH_OUT = $(abspath $(TARGET_DIR))/bench
 SWARMLET_TO_MEASURE = $(or $(SWARMLET_BIN),$(TARGET_DIR)/$(TRIPLE)/release/swarmlet)
 BENCH = SWARMLET_BIN='$(SWARMLET_TO_MEASURE)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
-bench: bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster ## Every benchmark (as root).
+bench: bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-scale ## Every benchmark (as root).
 
 bench-core: ## Decisions over large clusters, and how their time grows.
 	SWARMLET_BENCH_OUT=$(BENCH_OUT) $(CARGO) bench --locked -p swarmlet-core --bench passes --bench placement
@@ -275,6 +275,9 @@ bench-node: bench-binaries ## A node's balancer: 1,000 ports published, 20 upgra
 	$(BENCH)
 
 bench-cluster: bench-binaries ## A cluster compared with Docker Swarm on the same engines (as root; 15 minutes). ARGS=--moves: a volume's move. ARGS=--images: a built image.
+	$(BENCH)
+
+bench-scale: bench-binaries ## Idle nodes compared with Docker Swarm; 100 nodes with 1,000 tasks (as root; 10 minutes). ARGS=--nodes=200.
 	$(BENCH)
 
 bench-binaries:

@@ -6,7 +6,6 @@
 mod engine;
 mod images;
 mod moves;
-mod rest;
 mod scaling;
 mod story;
 mod system;
@@ -59,10 +58,6 @@ pub(crate) fn measure(session: &mut Session, instead: &Instead) -> Result<()> {
         scaling::measure(session, &hosts)
     });
     session.part(story::TABLE, story::measure);
-    session.part(rest::TABLE, |session| {
-        let hosts = start(session, 3)?;
-        rest::measure(session, &hosts)
-    });
     Ok(())
 }
 

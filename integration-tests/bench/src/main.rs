@@ -18,6 +18,7 @@ mod node;
 mod nodes;
 mod peers;
 mod report;
+mod scale;
 mod session;
 mod summary;
 mod table;
@@ -60,6 +61,14 @@ enum Command {
         #[command(flatten)]
         instead: cluster::Instead,
     },
+    /// What idle nodes cost, compared with Docker Swarm, and how a large cluster works.
+    Scale {
+        #[command(flatten)]
+        options: Options,
+        /// Nodes of the large cluster.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(20..=250))]
+        nodes: u8,
+    },
     /// The client and the server that the benchmarks start.
     #[command(subcommand)]
     Traffic(traffic::Command),
@@ -76,6 +85,10 @@ fn main() -> Result<()> {
         }
         Command::Cluster { options, instead } => Session::run(instead.subject(), options, |it| {
             cluster::measure(it, &instead)
+        }),
+        Command::Scale { options, nodes } => Session::run(scale::SUBJECT, options, |it| {
+            scale::measure(it, nodes);
+            Ok(())
         }),
         Command::Traffic(command) => traffic::run(command),
     }

@@ -31,18 +31,24 @@ enum Row {
     Overlay,
     KernelAgain,
     Relay,
+    Auto,
+    Haproxies,
     Direct,
 }
 
-const ROWS: [Row; 5] = [
+const ROWS: [Row; 7] = [
     Row::Kernel,
     Row::Overlay,
     Row::KernelAgain,
     Row::Relay,
+    Row::Auto,
+    Row::Haproxies,
     Row::Direct,
 ];
 
-const RATIOS: [(Row, Row); 4] = [
+const RATIOS: [(Row, Row); 6] = [
+    (Row::Auto, Row::Overlay),
+    (Row::Relay, Row::Haproxies),
     (Row::Kernel, Row::Overlay),
     (Row::Kernel, Row::Relay),
     (Row::Kernel, Row::KernelAgain),
@@ -63,6 +69,8 @@ impl fmt::Display for Row {
             Self::Overlay => "overlay",
             Self::KernelAgain => "kernel (again)",
             Self::Relay => "relay",
+            Self::Auto => "auto",
+            Self::Haproxies => "two HAProxies",
             Self::Direct => "direct",
         })
     }
@@ -72,6 +80,7 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
     let count = 2 + u8::from(session.selects(crowd::TABLE));
     let hosts = Hosts::start(count, &nodes::traffic_image()?)?;
     session.uses(peers::engine_version(&hosts[0])?);
+    session.uses(peers::haproxy_version()?);
     let networks = Networks::start(&hosts)?;
     let mut ways = Ways::new(|(row, place)| networks.way(row, place));
     // First, because a relay would reuse the memory that an earlier load has freed.
@@ -83,11 +92,18 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
     });
     let window_ms = session.window_ms();
     for (place, name) in [(Place::OneHost, "one host"), (Place::TwoHosts, "two hosts")] {
+        // Between hosts, `auto` is the relay.
+        let absent = if place == Place::OneHost {
+            Row::Haproxies
+        } else {
+            Row::Auto
+        };
+        let rows = Vec::from_iter(ROWS.into_iter().filter(|row| *row != absent));
         for workload in WORKLOADS {
             let comparison = Comparison {
                 name: &format!("{}: {name}", workload.name()),
                 about: workload.about(),
-                rows: &ROWS,
+                rows: &rows,
                 ratios: &RATIOS,
                 rounds: session.rounds(),
             };

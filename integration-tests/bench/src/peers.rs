@@ -1,6 +1,10 @@
 //! The programs that swarmlet is compared with, and their versions.
 
-use std::{env, path::PathBuf, process::Command};
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{Host, swarmlet_binary};
@@ -75,4 +79,17 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
         return Ok(errors.into_owned());
     }
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Makes a file with a key and a self-signed certificate, and returns its path.
+pub(crate) fn certificate(directory: &Path, name: &str) -> Result<String> {
+    let request = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={name}"
+    );
+    let path = directory.join("site.pem");
+    fs::write(
+        &path,
+        output(Command::new("openssl").args(request.split(' ')))?,
+    )?;
+    Ok(path.display().to_string())
 }

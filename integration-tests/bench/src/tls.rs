@@ -1,4 +1,4 @@
-//! Measures what HTTPS and routes cost in the stand-alone balancer and in HAProxy. See `tls/method.md`.
+//! Measures what HTTPS and routes cost in the stand-alone balancer and in HAProxy and nginx. See `tls/method.md`.
 
 mod routes;
 mod servers;
@@ -12,12 +12,12 @@ use crate::{
     session::{Comparison, Session},
     testbed::Testbed,
 };
-use servers::{AGAIN, HAPROXY, SWARMLET};
+use servers::{AGAIN, HAPROXY, NGINX, SWARMLET};
 use workload::WORKLOADS;
 
 pub(crate) const SUBJECT: Subject = Subject {
     name: "tls",
-    title: "HTTPS and routes compared with HAProxy",
+    title: "HTTPS and routes compared with HAProxy and nginx",
     method: include_str!("tls/method.md"),
 };
 
@@ -32,14 +32,14 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
     let testbed = Testbed::start()?;
     let _endpoint = servers::endpoint(&testbed)?;
     let window_ms = session.window_ms();
-    for (workload, port) in WORKLOADS.into_iter().zip((8441..).step_by(3)) {
+    for (workload, port) in WORKLOADS.into_iter().zip((8441..).step_by(4)) {
         session.part(workload.name, |session| {
             let balancers = servers::balancers(&testbed, port, workload.routes)?;
             let comparison = Comparison {
                 name: workload.name,
                 about: workload.about,
-                rows: &[SWARMLET, HAPROXY, AGAIN],
-                ratios: &[(SWARMLET, HAPROXY), (SWARMLET, AGAIN)],
+                rows: &[SWARMLET, HAPROXY, NGINX, AGAIN],
+                ratios: &[(SWARMLET, HAPROXY), (SWARMLET, NGINX), (SWARMLET, AGAIN)],
                 rounds: session.rounds(),
             };
             session.compare(&comparison, |row| {

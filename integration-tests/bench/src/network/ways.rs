@@ -1,19 +1,22 @@
-//! Three networks on two hosts. Each has a client's container and a server on the first host, and a server on the second.
+//! Four networks on two hosts. Each has a client's container and a server on the first host, and a server on the second.
 
-use std::{env, net::Ipv4Addr};
+use std::{env, fs, net::Ipv4Addr};
 
 use anyhow::{Context, Result, anyhow};
 use swarmlet_integration_tests::{Host, Hosts, Pid, wait_until};
 
 use super::Row;
 use crate::{
+    client::enter,
     nodes::{self, LIMIT, SERVER_PORT},
+    peers,
     testbed::{forget_closed_connections, use_all_ports},
     way::Way,
 };
 
 /// The port of the servers without a container.
 const HOST_PORT: u16 = 8_080;
+const HAPROXY_PORT: u16 = 8_443;
 
 const KERNEL: &str = "kernel";
 const RELAY: &str = "relay";
@@ -38,6 +41,7 @@ pub(super) struct Networks<'a> {
     hosts: [&'a Host; 2],
     kernel: Result<Network>,
     relay: Result<Network>,
+    auto: Result<Network>,
     overlay: Result<Network>,
 }
 
@@ -53,7 +57,8 @@ impl<'a> Networks<'a> {
             hosts,
             overlay: overlay(hosts),
             kernel: swarmlet(hosts, KERNEL, "--forward kernel"),
-            relay: swarmlet(hosts, RELAY, ""),
+            relay: swarmlet(hosts, RELAY, "--forward proxy"),
+            auto: swarmlet(hosts, "auto", ""),
         })
     }
 
@@ -72,6 +77,8 @@ impl<'a> Networks<'a> {
                     .map(|host| host.balancer())
                     .collect::<Result<_>>()?,
             ),
+            Row::Auto => (&self.auto, Vec::new()),
+            Row::Haproxies => return haproxies(self.hosts),
             Row::Direct => return direct(self.hosts[0], passed[passed.len() - 1]),
         };
         let network = network.as_ref().map_err(|error| anyhow!("{error:#}"))?;
@@ -157,6 +164,50 @@ fn prepare(containers: impl Iterator<Item = Result<Pid>>) -> Result<Pid> {
         .try_for_each(forget_closed_connections)?;
     use_all_ports(containers[0])?;
     Ok(containers[0])
+}
+
+/// The relay's job for the relay's containers: any TCP stream, over TLS 1.3 with certificates on both sides.
+fn haproxies([near, far]: [&Host; 2]) -> Result<Way> {
+    let server = nodes::task(far, &format!("{RELAY}-far"))?;
+    let server = peers::output(enter(server).args(["hostname", "-I"]))?;
+    let server = server
+        .split_whitespace()
+        .next()
+        .context("the server has no address")?;
+    let pem = peers::certificate(near.namespace().directory(), "node")?;
+    let tls = format!(
+        "ssl crt {pem} ca-file {pem} verify required ciphersuites TLS_AES_128_GCM_SHA256 curves X25519"
+    );
+    let start = |host: &Host, bind: &str, next: String| {
+        let path = host.namespace().directory().join("haproxy.conf");
+        let configuration = format!(
+            "global
+  maxconn 1000
+  tune.bufsize 131072
+listen relay
+  timeout connect 5s
+  timeout client 1h
+  timeout server 1h
+  bind :{HAPROXY_PORT} {bind}
+  server next {next}
+"
+        );
+        fs::write(&path, configuration)?;
+        host.spawn(
+            "haproxy",
+            peers::HAPROXY,
+            &["-db", "-f", &path.to_string_lossy()],
+        )
+    };
+    Ok(Way {
+        client: nodes::task(near, &format!("{RELAY}-client"))?,
+        target: (near.address(), HAPROXY_PORT).into(),
+        host: Some(near.namespace().holder()),
+        proxies: vec![
+            start(far, &tls, format!("{server}:{SERVER_PORT}"))?,
+            start(near, "", format!("{}:{HAPROXY_PORT} {tls}", far.address()))?,
+        ],
+    })
 }
 
 fn direct(client: &Host, server: &Host) -> Result<Way> {

@@ -11,15 +11,12 @@ use anyhow::{Result, anyhow};
 use swarmlet_integration_tests::{Pid, wait_until};
 
 use super::routes;
-use crate::{
-    peers::{self, output},
-    testbed::Testbed,
-    usage,
-};
+use crate::{peers, testbed::Testbed, usage};
 
 /// The names of the balancers.
 pub(crate) const SWARMLET: &str = "swarmlet";
 pub(crate) const HAPROXY: &str = "HAProxy";
+pub(crate) const NGINX: &str = "nginx";
 pub(crate) const AGAIN: &str = "swarmlet (again)";
 
 /// The name of the certificate.
@@ -100,21 +97,14 @@ http {{
     )
 }
 
-/// Starts swarmlet, HAProxy and swarmlet again, from port `first` on: with this many routes, or with TLS.
-pub(crate) fn balancers(testbed: &Testbed, first: u16, count: Option<u16>) -> Result<[Server; 3]> {
-    let request = format!(
-        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={NAME}"
-    );
-    let path = testbed.directory().join("site.pem");
-    fs::write(
-        &path,
-        output(Command::new("openssl").args(request.split(' ')))?,
-    )?;
-    let pem = path.display().to_string();
+/// Starts swarmlet, HAProxy, swarmlet again and nginx, from port `first` on: with this many routes, or with TLS.
+pub(crate) fn balancers(testbed: &Testbed, first: u16, count: Option<u16>) -> Result<[Server; 4]> {
+    let pem = peers::certificate(testbed.directory(), NAME)?;
     Ok([
         swarmlet(testbed, SWARMLET, first, &pem, count)?,
         haproxy(testbed, first + 1, &pem, count)?,
         swarmlet(testbed, AGAIN, first + 2, &pem, count)?,
+        nginx(testbed, first + 3, &pem, count)?,
     ])
 }
 
@@ -182,4 +172,39 @@ defaults
     let mut command = pinned(testbed, BALANCER_PROCESSOR);
     command.args([peers::HAPROXY, "-db", "-f"]);
     Server::start(testbed, HAPROXY, port, &mut command, &configuration)
+}
+
+fn nginx(testbed: &Testbed, port: u16, pem: &str, count: Option<u16>) -> Result<Server> {
+    let location = |path: String| format!("location {path} {{ proxy_pass http://endpoint; }}\n");
+    let (tls, locations) = match count {
+        Some(count) => (
+            "",
+            (0..count).map(|it| location(format!("/r{it}/"))).collect(),
+        ),
+        None => (" ssl; http2 on", location("/".to_owned())),
+    };
+    let (directory, buffer) = (testbed.directory().display(), count.map_or("64k", |_| "4k"));
+    let configuration = format!(
+        r#"user root; daemon off; master_process off; pid {directory}/{port}.pid; error_log stderr;
+events {{ worker_connections 4096; }}
+http {{
+  access_log off; keepalive_requests 100000000;
+  upstream endpoint {{ server 127.0.0.1:{ENDPOINT_PORT}; keepalive 64; keepalive_requests 100000000; }}
+  server {{
+    listen 127.0.0.1:{port}{tls};
+    server_name {NAME};
+    ssl_certificate {pem}; ssl_certificate_key {pem};
+    proxy_http_version 1.1; proxy_buffer_size {buffer}; proxy_buffers 8 {buffer}; proxy_max_temp_file_size 0;
+    proxy_set_header Connection "";
+    proxy_set_header X-Forwarded-Proto $scheme;
+    proxy_set_header X-Forwarded-For $remote_addr;
+    proxy_set_header X-Forwarded-Host $host;
+    {locations}
+  }}
+}}
+"#
+    );
+    let mut command = pinned(testbed, BALANCER_PROCESSOR);
+    command.args([peers::NGINX, "-c"]);
+    Server::start(testbed, NGINX, port, &mut command, &configuration)
 }
