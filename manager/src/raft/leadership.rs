@@ -153,7 +153,7 @@ pub(crate) async fn follow(
             changed = metrics.changed() => if changed.is_err() {
                 break;
             },
-            due = clock.tick() => this.liveness.slack.note_timer(due),
+            _ = clock.tick() => {}
         }
         let Ok(silence) = this.voter.silence().await else {
             break;

@@ -122,6 +122,9 @@ impl Raft {
         tokio::spawn(election.run(stop.clone()));
         tokio::spawn(marks.run(stop.clone()));
         tokio::spawn(end_of_part(incarnation, consensus.clone(), stop.clone()));
+        let (watched, heartbeat) = (Arc::clone(&liveness), config.heartbeat);
+        let timers = async move { watched.slack.watch(heartbeat).await };
+        tokio::spawn(stop.clone().run_until_cancelled_owned(timers));
         let follow = Follow {
             raft: consensus,
             liveness,

@@ -58,8 +58,16 @@ impl Slack {
         }
     }
 
-    /// The same for a timer of this manager.
-    pub(crate) fn note_timer(&self, due: Instant) {
+    /// Watches how late timers are. It waits for nothing else: a leader with a slow disk should be replaced.
+    pub(crate) async fn watch(&self, interval: Duration) {
+        loop {
+            let due = Instant::now() + interval;
+            tokio::time::sleep_until(due).await;
+            self.note_timer(due);
+        }
+    }
+
+    fn note_timer(&self, due: Instant) {
         self.note(due);
         if due.elapsed() > self.stall() {
             self.lock().stall = Some((Instant::now(), due.elapsed()));
