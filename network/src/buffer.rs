@@ -4,7 +4,8 @@
 //! would need hundreds of megabytes.
 
 use std::cell::RefCell;
-use std::ops::{Deref, DerefMut};
+use std::io;
+use std::ops::{Deref, DerefMut, Range};
 
 /// Maximum number of bytes that a thread keeps in free buffers of each size. More are in use at the
 /// same time only while connections are blocked.
@@ -89,5 +90,116 @@ impl Drop for Buffer {
                 free.push(bytes);
             }
         });
+    }
+}
+
+/// Bytes that wait for their next step. They have a buffer only while there are any.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog(Option<(Buffer, Range<usize>)>);
+
+impl Backlog {
+    /// Lets `fill` write into at least `least` bytes of room behind the present ones. Both return how many it wrote.
+    ///
+    /// # Errors
+    ///
+    /// The largest buffer is too small.
+    pub(crate) fn append(
+        &mut self,
+        least: usize,
+        fill: impl FnOnce(&mut [u8]) -> usize,
+    ) -> io::Result<usize> {
+        let len = self.len();
+        if len + least > Size::Bulk.bytes() {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        let (mut buffer, mut held) = match self.0.take() {
+            Some((buffer, held)) if held.end + least <= buffer.len() => (buffer, held),
+            before => {
+                let mut buffer = Buffer::take(Size::fitting(len + least));
+                if let Some((before, held)) = before {
+                    buffer[..len].copy_from_slice(&before[held]);
+                }
+                (buffer, 0..len)
+            }
+        };
+        let filled = fill(&mut buffer[held.end..]);
+        held.end += filled;
+        self.0 = (!held.is_empty()).then_some((buffer, held));
+        Ok(filled)
+    }
+
+    /// Appends a copy. Fails like [`Backlog::append`].
+    pub(crate) fn extend(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if !bytes.is_empty() {
+            self.append(bytes.len(), |room| {
+                room[..bytes.len()].copy_from_slice(bytes);
+                bytes.len()
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Removes the first bytes.
+    pub(crate) fn consume(&mut self, len: usize) {
+        match &mut self.0 {
+            Some((_, held)) if len < held.len() => held.start += len,
+            _ => self.0 = None,
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_buffer(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl Deref for Backlog {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.0 {
+            Some((buffer, held)) => &buffer[held.clone()],
+            None => &[],
+        }
+    }
+}
+
+impl DerefMut for Backlog {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        match &mut self.0 {
+            Some((buffer, held)) => &mut buffer[held.clone()],
+            None => &mut [],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn a_backlog_is_a_bounded_queue(
+            steps in prop::collection::vec((0..90_000_usize, 0..90_000_usize), 1..30),
+        ) {
+            let bytes: Vec<u8> = (0..=250).collect::<Vec<_>>().repeat(400);
+            let (mut backlog, mut expected) = (Backlog::default(), Vec::new());
+            for (added, taken) in steps {
+                let fits = expected.len() + added <= Size::Bulk.bytes();
+                prop_assert_eq!(backlog.extend(&bytes[..added]).is_ok(), fits);
+                if fits {
+                    expected.extend_from_slice(&bytes[..added]);
+                }
+                let taken = taken.min(expected.len());
+                backlog.consume(taken);
+                expected.drain(..taken);
+                prop_assert!(*backlog == *expected);
+                prop_assert_eq!(backlog.has_buffer(), !expected.is_empty());
+            }
+        }
     }
 }

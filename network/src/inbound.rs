@@ -166,7 +166,7 @@ impl Inbound {
                 Some(handshakes) => handshakes.acquire().await.ok(),
                 None => None,
             };
-            let mut stream = link::accept(tls, socket).await?;
+            let mut stream = Stream::accept(tls, socket).await?;
             stream.write_all(&[GREETING]).await?;
             stream.flush().await?;
             Ok(stream)
@@ -175,9 +175,7 @@ impl Inbound {
         let stream = handshake
             .map_err(|_| InboundError::Silent)?
             .map_err(InboundError::Handshake)?;
-        let peer = PeerIdentity::from_certificates(
-            stream.get_ref().1.peer_certificates().unwrap_or_default(),
-        )?;
+        let peer = PeerIdentity::from_certificates(stream.peer_certificates())?;
         Ok(Some((stream, peer.node.to_string())))
     }
 

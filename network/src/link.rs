@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 
 use self::queue::Queue;
 use self::socket::Watched;
-pub(crate) use self::stream::{Stream, accept};
+pub(crate) use self::stream::Stream;
 use crate::table;
 use crate::watchdog::Watchdog;
 use crate::wire::{Answer, GREETING, Request, WireError};
@@ -291,7 +291,7 @@ impl Peer {
         self.with_idle(|idle| {
             while let Some((stream, _)) = idle.pop_back() {
                 // A link that is not in use receives nothing but its end.
-                if stream::is_silent(&stream) {
+                if stream.is_silent() {
                     return Some(stream);
                 }
             }
@@ -314,7 +314,7 @@ impl Peer {
             let socket = TcpStream::connect(self.address).await?;
             let socket = prepare(socket, PATIENCE)?;
             let name = ServerName::try_from(self.node.clone()).map_err(io::Error::other)?;
-            let mut stream = stream::connect(Arc::clone(&self.tls), name, socket).await?;
+            let mut stream = Stream::connect(Arc::clone(&self.tls), name, socket).await?;
             match stream.read_u8().await? {
                 GREETING => {
                     self.answers.fetch_add(1, Ordering::Relaxed);

@@ -23,7 +23,7 @@ async fn as_root_a_link_ends_if_its_bytes_are_not_acknowledged() {
     let (mut near, far) = pair(SHORT).await;
     // The instruction `ret 0` drops each packet.
     let drop_all = [SockFilter::new(0x06, 0, 0, 0)];
-    let far = SockRef::from(far.get_ref().0.socket());
+    let far = SockRef::from(far.socket());
     far.attach_filter(&drop_all).unwrap();
     near.write_u8(7).await.unwrap();
     // In a separate task, which the time limit does not wake.

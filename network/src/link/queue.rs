@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
-use super::{LinkError, Peer, Stream, stream};
+use super::{LinkError, Peer, Stream};
 use crate::wire::WireError;
 
 /// Maximum number of waiting bytes. A link with 1 Gbit/s carries them in 8 ms; datagrams that wait for
@@ -83,7 +83,7 @@ async fn write(
     bytes: &[u8],
 ) -> Result<Box<Stream>, LinkError> {
     // The other relay may have closed it since the last datagram.
-    let link = link.filter(|link| stream::is_silent(link));
+    let link = link.filter(|link| link.is_silent());
     let mut link = match link {
         Some(link) => link,
         None => open(peer).await?,
@@ -103,7 +103,7 @@ async fn open(peer: &Peer) -> Result<Box<Stream>, LinkError> {
         Some(link) => link,
         None => peer.dial().await?,
     };
-    SockRef::from(link.get_ref().0.socket())
+    SockRef::from(link.socket())
         .set_tcp_user_timeout(Some(PATIENCE))
         .map_err(|error| peer.failed(WireError::Io(error)))?;
     Ok(link)

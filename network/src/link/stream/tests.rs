@@ -1,10 +1,12 @@
+//! The other end is often tokio-rustls, which relays of earlier versions use.
+
 use std::time::Duration;
 
 use rustls::RootCertStore;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::server::WebPkiClientVerifier;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, split};
+use tokio::net::TcpListener;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::*;
@@ -50,8 +52,8 @@ async fn sockets(patience: Duration) -> (Watched, TcpStream) {
 /// The dialler's and the acceptor's end of a link.
 pub(in crate::link) async fn pair(patience: Duration) -> (Box<Stream>, Box<Stream>) {
     let ((client, server), (near, far)) = (configs(), sockets(patience).await);
-    let near = connect(client.into(), name(), near);
-    let far = accept(server.into(), prepare(far, PATIENCE).unwrap());
+    let near = Stream::connect(client.into(), name(), near);
+    let far = Stream::accept(server.into(), prepare(far, PATIENCE).unwrap());
     tokio::try_join!(near, far).unwrap()
 }
 
@@ -63,10 +65,10 @@ async fn mixed(record_size: Option<usize>) -> [(Box<Stream>, TlsStream<TcpStream
     other_server.max_fragment_size = record_size;
     let (near, far) = sockets(PATIENCE).await;
     let far = TlsAcceptor::from(Arc::new(other_server)).accept(far);
-    let dialled = tokio::try_join!(connect(client.into(), name(), near), far).unwrap();
+    let dialled = tokio::try_join!(Stream::connect(client.into(), name(), near), far).unwrap();
     let (near, far) = sockets(PATIENCE).await;
     let far = TlsConnector::from(Arc::new(other_client)).connect(name(), far);
-    let accepted = tokio::try_join!(accept(server.into(), near), far).unwrap();
+    let accepted = tokio::try_join!(Stream::accept(server.into(), near), far).unwrap();
     [
         (dialled.0, dialled.1.into()),
         (accepted.0, accepted.1.into()),
@@ -103,10 +105,15 @@ async fn exchange(link: impl AsyncRead + AsyncWrite, len: usize) {
 #[tokio::test]
 async fn bytes_pass_both_ways_and_an_idle_link_has_no_buffer() {
     let (mut near, mut far) = pair(PATIENCE).await;
+    assert_eq!(near.peer_certificates(), far.peer_certificates());
+    assert_eq!(far.peer_certificates().len(), 1);
     // More than the kernel's buffers hold.
     tokio::join!(exchange(&mut near, 16 << 20), exchange(&mut far, 16 << 20));
     for link in [near, far] {
-        assert!(is_silent(&link));
+        let bytes = &link.bytes;
+        let backlogs = [&bytes.received, &bytes.unread, &bytes.unsent];
+        assert_eq!(backlogs.map(Backlog::has_buffer), [false; 3]);
+        assert!(link.is_silent());
     }
 }
 
@@ -132,7 +139,7 @@ async fn only_close_notify_is_an_end() {
     far.shutdown().await.unwrap();
     let mut received = Vec::new();
     near.read_to_end(&mut received).await.unwrap();
-    assert!(!is_silent(&near));
+    assert!(!near.is_silent());
     near.write_all(b" words").await.unwrap();
     near.shutdown().await.unwrap();
     far.read_to_end(&mut received).await.unwrap();
@@ -144,13 +151,16 @@ async fn only_close_notify_is_an_end() {
 }
 
 #[tokio::test]
-async fn a_damaged_record_ends_the_link() {
+async fn a_damaged_record_ends_the_link_for_good() {
     for (mut near, mut far) in mixed(None).await {
         let damaged = [&[23, 3, 3, 0, 40][..], &[7; 40]].concat();
         far.get_mut().0.write_all(&damaged).await.unwrap();
         far.write_all(b"valid").await.unwrap();
-        let error = near.read(&mut [0]).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        for _ in 0..2 {
+            let error = near.read(&mut [0]).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        }
+        near.write_all(b"more").await.unwrap_err();
         let alert = far.read(&mut [0]).await.unwrap_err().to_string();
         assert!(alert.contains("BadRecordMac"), "{alert}");
     }
@@ -160,8 +170,8 @@ async fn a_damaged_record_ends_the_link() {
 async fn a_dialler_with_an_unknown_certificate_is_refused() {
     let ((mut client, server), (near, far)) = (configs(), sockets(PATIENCE).await);
     client.client_auth_cert_resolver = configs().0.client_auth_cert_resolver;
-    let near = connect(client.into(), name(), near);
-    let far = accept(server.into(), prepare(far, PATIENCE).unwrap());
+    let near = Stream::connect(client.into(), name(), near);
+    let far = Stream::accept(server.into(), prepare(far, PATIENCE).unwrap());
     let (near, far) = tokio::join!(near, far);
     assert!(far.err().unwrap().to_string().contains("certificate"));
     // In TLS 1.3, the dialler's handshake is complete before the check.
@@ -174,6 +184,6 @@ async fn an_incomplete_handshake_takes_bounded_memory() {
     // The start of a long `ClientHello`, and then one byte of it in each record.
     let start = [22, 3, 1, 0, 4, 1, 0, 255, 0];
     let bytes = [&start[..], &[22, 3, 1, 0, 1, 0].repeat(12_000)].concat();
-    let (accepted, _) = tokio::join!(accept(server.into(), near), far.write_all(&bytes));
+    let (accepted, _) = tokio::join!(Stream::accept(server.into(), near), far.write_all(&bytes));
     assert_eq!(accepted.err().unwrap().kind(), io::ErrorKind::InvalidData);
 }
