@@ -74,7 +74,7 @@ pub struct NetworkSpec {
     /// The MTU of its containers; `None` lets each host follow its default route.
     #[serde(rename = "MTU", skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
-    /// Whether the kernel forwards the connections between its containers, which are then not encrypted.
+    /// Which connections between its containers the kernel forwards. These are not encrypted.
     #[serde(skip_serializing_if = "Forward::is_proxy")]
     pub forward: Forward,
 }

@@ -21,7 +21,7 @@ use super::network::{Call, Client, LATE, Network};
 use super::types::{LogId, Peer, TypeConfig, Vote};
 use super::wire;
 
-/// Pause after a manager could not be reached, and between the heartbeats beside a snapshot. It must be well below the
+/// Pause after a manager could not be reached, and between the heartbeats during a snapshot. It must be well below the
 /// shortest election timeout. Otherwise a restarted follower would start an election before its leader tries it again.
 const PAUSE: Duration = Duration::from_millis(150);
 

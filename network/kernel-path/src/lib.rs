@@ -51,7 +51,7 @@
 //! | event | effect |
 //! |---|---|
 //! | the kernel refuses the program | the proxy and the relay get all connections |
-//! | the port is closed, or a middlebox strips the option or translates an address | probes fail within 2 s, and fronts with targets on that host are not carried |
+//! | the port is closed, or a middlebox strips the option or translates an address | probes fail, within 2 s if there is traffic, and fronts with targets on that host are not carried |
 //! | the peer has another key, or does not know the client yet | the host's stack gets this connection |
 //! | a SYN has no room for the option or is signed by TCP, or a map is full | the host's stack gets this connection |
 //! | a flood of SYNs | after 4,096 unfinished handshakes in a second, the host's stack gets the SYNs; it has SYN cookies |

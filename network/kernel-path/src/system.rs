@@ -76,7 +76,7 @@ pub(crate) fn entries<K: Pod + Default, V: Pod + Default>(
     }
 }
 
-/// Sends a frame through a packet socket. Filters of the device see `protocol`, whatever the frame's own type is.
+/// Sends a frame through a packet socket. Filters of the device see `protocol` instead of the frame's type.
 pub(crate) fn send_frame(
     socket: BorrowedFd<'_>,
     device: u32,
