@@ -28,8 +28,8 @@ use super::{
 };
 use crate::pages::Answer;
 
-/// The response of the balancer itself, or of an endpoint.
-pub(super) type Reply = Response<Either<Full<Bytes>, Download>>;
+/// The response of the balancer itself, or of an endpoint. hyper moves it many times, so the large body is boxed.
+pub(super) type Reply = Response<Either<Full<Bytes>, Box<Download>>>;
 
 pub(super) async fn answer(
     session: Arc<Session>,
@@ -106,7 +106,7 @@ async fn forward(
         spelling::for_websocket(&mut head.extensions);
     }
     if head.status != StatusCode::SWITCHING_PROTOCOLS {
-        let mut body = Download::new(body, link, turn);
+        let mut body = Box::new(Download::new(body, link, turn));
         if is_grpc && grpc::has_status(&head.headers) {
             body.end_with_head();
             if grpc::has_failed(&head.headers) {

@@ -192,13 +192,14 @@ fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
         .filter(|name| !name.eq_ignore_ascii_case(b"keep-alive"))
         .filter_map(|name| HeaderName::from_bytes(name).ok());
     let fixed = headers.keys().filter(|name| match name.as_str() {
-        "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding"
-        | "upgrade" => true,
+        "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade" => true,
         other => also(other),
     });
     for name in listed.chain(fixed.cloned()).collect::<Vec<_>>() {
         headers.remove(name);
     }
+    // Usually the only one, so that the list needs no allocation.
+    headers.remove(CONNECTION);
 }
 
 /// Whether a client's header must not reach the endpoint. hyper answers `Expect` itself in
@@ -222,12 +223,9 @@ fn is_withheld(name: &str) -> bool {
 
 /// HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
-    let cookies: Vec<_> = headers
-        .get_all(COOKIE)
-        .iter()
-        .map(HeaderValue::as_bytes)
-        .collect();
-    if cookies.len() > 1 {
+    let cookies = headers.get_all(COOKIE);
+    if cookies.iter().nth(1).is_some() {
+        let cookies: Vec<_> = cookies.iter().map(HeaderValue::as_bytes).collect();
         let joined = HeaderValue::try_from(cookies.join(&b"; "[..]));
         headers.insert(
             COOKIE,

@@ -98,14 +98,16 @@ pub(super) async fn serve(
             last_end: Instant::now(),
         }),
     });
-    let service = service_fn(|request: Request<Incoming>| {
+    let answer = |request: Request<Incoming>| {
         let backlog = session.backlog.as_ref();
         let entry = backlog
             .filter(|_| !request.body().is_end_stream())
             .map(Backlog::enter);
         forward::answer(Arc::clone(&session), request, entry).map(Ok::<_, Infallible>)
-    });
+    };
     let end = if protocol == Protocol::Http2 {
+        // Each request becomes a task, on the way to which its large future would be copied many times.
+        let service = service_fn(|request| Box::pin(answer(request)));
         let connection = http2::Builder::new(TokioExecutor::new())
             .max_concurrent_streams(MAX_STREAMS)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -126,7 +128,7 @@ pub(super) async fn serve(
             .title_case_headers(true)
             .max_buf_size(BUFFER_LEN)
             .header_read_timeout(None)
-            .serve_connection(TokioIo::new(Escaped::new(stream)), service)
+            .serve_connection(TokioIo::new(Escaped::new(stream)), service_fn(answer))
             .with_upgrades();
         session
             .drive(
