@@ -102,6 +102,13 @@ pub(super) fn runs_nothing_again(cluster: &Cluster, old: &Path, new: &Path) -> R
     assert_eq!(tasks()?, before);
     assert_eq!(fs::read_to_string(&runs)?, "seed\nstep\nreport\n");
 
+    run(first, new, "network create later")?;
+    for (network, forward) in [("shop_back", "proxy"), ("later", "auto")] {
+        let listed = run(first, new, "network ls")?;
+        let is_shown = |line: &str| line.contains(network) && line.trim_end().ends_with(forward);
+        assert!(listed.lines().any(is_shown), "{listed}");
+    }
+
     // The job and the stored image still work.
     run(first, new, "run shop_report")?;
     assert_eq!(fs::read_to_string(&runs)?, "seed\nstep\nreport\nreport\n");
