@@ -80,6 +80,11 @@ impl Outbound {
         free == 0 || (was_full && free < self.max_connections / 10)
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        // The next connection has its permit before it arrives.
+        self.room.available_permits() + 1 >= self.max_connections
+    }
+
     /// Accepts connections until the future is dropped. `connections` tracks them.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, connections: TaskTracker) {
         // The semaphore is never closed.

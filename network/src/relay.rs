@@ -47,6 +47,8 @@ pub const PEERS: &str = "peers";
 
 /// After this time the relay repeats what has failed.
 const RETRY: Duration = Duration::from_secs(1);
+/// Without connections and problems, it only has old links to close.
+const REST: Duration = Duration::from_secs(5);
 /// Maximum number of queued commands; each caller waits for its answer.
 const QUEUE: usize = 16;
 
@@ -288,6 +290,8 @@ impl Owner {
                     if is_full != self.is_full || !self.status().problems.is_empty() {
                         self.is_full = is_full;
                         self.prepare();
+                    } else if self.outbound.is_idle() {
+                        tick.reset_after(REST);
                     }
                     continue;
                 }
@@ -297,6 +301,7 @@ impl Owner {
                 None => return,
                 Some(Command::Apply(table, done)) => {
                     self.apply(table);
+                    tick.reset();
                     let _ = done.send(());
                 }
                 Some(Command::Inherit(sockets, done)) => {

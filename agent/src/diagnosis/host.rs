@@ -17,7 +17,7 @@ use crate::beat;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// Interval of the checks. A runaway log can write a gigabyte in ten seconds.
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(2);
 
 /// An engine that takes longer to answer a ping counts as hanging.
 const ENGINE_DEADLINE: Duration = Duration::from_secs(2);

@@ -9,6 +9,7 @@ use swarmlet_core::model::{DiskUser, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::beat;
 use crate::runtime::Runtime;
 use crate::runtime::volume::WrittenMount;
 
@@ -34,7 +35,7 @@ pub(super) fn start(
                     sender.send_replace(found);
                 }
             }
-            tokio::time::sleep(INTERVAL).await;
+            beat::next(INTERVAL).await;
         }
     };
     tokio::spawn(async move { stop.run_until_cancelled(work).await });

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::TargetReport;
-use crate::layout::{Flow, Opening, Tally, Ticks, Tuple};
+use crate::layout::{Counter, Flow, Opening, Tally, Ticks, Tuple};
 use crate::store::Store;
 
 /// The connections at about one moment.
@@ -33,11 +33,20 @@ pub(crate) struct Census {
 
 impl Snapshot {
     pub(crate) fn take(store: &Store) -> io::Result<Self> {
+        let opened = store.count(Counter::Opened)?;
         // In the order in which a connection passes the maps, so that none is missed.
         let openings = store.openings.entries()?;
+        // The kernel would visit each bucket of the large map. A handshake is counted before it can become a flow.
+        let flows = match store.empty_at.get() == Some(opened) {
+            true => Vec::new(),
+            false => store.flows.entries()?,
+        };
+        store
+            .empty_at
+            .set((openings.is_empty() && flows.is_empty()).then_some(opened));
         Ok(Self {
             openings,
-            flows: store.flows.entries()?,
+            flows,
             now: Ticks::now(),
         })
     }

@@ -10,7 +10,7 @@ use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
 
 use crate::netlink::Netlink;
 use crate::segment::Injector;
-use crate::{Capacity, KernelPathError, attachment, links};
+use crate::{Capacity, KernelPathError, attachment, links, system};
 
 const NAME: &str = "swarmlet_path";
 
@@ -23,7 +23,10 @@ pub(crate) struct Program {
 impl Program {
     /// Uses the maps that are pinned in the directory, and creates the missing ones there. The object has the maps.
     pub(crate) fn load(pins: &Path, capacity: Capacity) -> Result<(Self, Ebpf), KernelPathError> {
-        load(pins, capacity).map_err(|source| KernelPathError::Load {
+        let loaded = load(pins, capacity);
+        // aya always parses the kernel's BTF, which has several megabytes.
+        system::release_free_memory();
+        loaded.map_err(|source| KernelPathError::Load {
             release: rustix::system::uname()
                 .release()
                 .to_string_lossy()

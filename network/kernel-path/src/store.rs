@@ -1,5 +1,6 @@
 //! All maps, and the order in which a plan is written to them.
 
+use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 
@@ -34,6 +35,8 @@ pub(crate) struct Store {
     pub(crate) openings: Map<Tuple, Opening>,
     pub(crate) ejections: Map<EjectionKey, Ejection>,
     counters: PerCpuArray<MapData, u64>,
+    /// [`Counter::Opened`] when the maps last had no connection.
+    pub(crate) empty_at: Cell<Option<u64>>,
 }
 
 impl Store {
@@ -59,6 +62,7 @@ impl Store {
             openings: Map::new(object, "openings")?,
             ejections: Map::new(object, "ejections")?,
             counters: PerCpuArray::try_from(counters).map_err(to_io)?,
+            empty_at: Cell::default(),
         })
     }
 
