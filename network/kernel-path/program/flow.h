@@ -82,10 +82,13 @@ INLINE bool track(struct __sk_buff *skb, const struct packet *p, struct flow *f)
 	}
 	__u32 end = seq + len + p->tcp.fin;
 	__s32 gain = end - (__u32)next;
-	if (gain > 0) {
+	if (gain > 0)
 		f->next = next + gain;
-		if (len)
-			f->data_at = p->now;
+	if (gain > 0 && len) {
+		f->data_at = p->now;
+		f->flags |= SPOKE_LAST;
+	} else if ((__s32)(ack - f->ack) > 0) {
+		f->flags &= ~SPOKE_LAST;
 	}
 	f->ack = ack;
 	if (p->tcp.fin) {

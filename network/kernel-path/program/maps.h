@@ -99,7 +99,8 @@ struct tuple {
 	__u32 device;
 };
 
-enum { FROM_CLIENT = 1, FROM_UPLINK = 2, TO_UPLINK = 4, BROKEN = 8 };
+// SPOKE_LAST: this side has acknowledged nothing new since it last sent data. Ticks are too coarse to tell that.
+enum { FROM_CLIENT = 1, FROM_UPLINK = 2, TO_UPLINK = 4, BROKEN = 8, SPOKE_LAST = 16 };
 enum { NO_FIN, FIN_SENT, FIN_IN_FRAGMENT };
 
 // One direction of a connection. The key is a packet as it arrives, and `to` is the same packet as it leaves.

@@ -85,7 +85,7 @@ impl Snapshot {
                 flow.to.flipped()
             };
             *connections.entry((client, flow.target)).or_default() |=
-                self.now.since(flow.data_at) < idle_after;
+                flow.awaits_answer() || self.now.since(flow.data_at) < idle_after;
         }
         for ((_, target), is_busy) in connections {
             let live = targets.entry(target).or_default();
@@ -186,6 +186,21 @@ mod tests {
                 },
             ),
         ]
+    }
+
+    #[test]
+    fn a_silent_connection_is_busy_only_if_its_client_has_spoken_last() {
+        let busy = |speaker: usize| {
+            let mut flows = connection(1, 0).to_vec();
+            flows[speaker].1.flags |= Flow::SPOKE_LAST;
+            let snapshot = Snapshot {
+                now: Ticks(NOW),
+                openings: Vec::new(),
+                flows,
+            };
+            snapshot.count(Duration::from_secs(1))[&1].busy
+        };
+        assert_eq!([busy(0), busy(1)], [1, 0]);
     }
 
     #[test]

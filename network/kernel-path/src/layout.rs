@@ -101,9 +101,14 @@ impl Flow {
     pub(crate) const FROM_CLIENT: u16 = 1;
     pub(crate) const FROM_UPLINK: u16 = 2;
     pub(crate) const BROKEN: u16 = 8;
+    pub(crate) const SPOKE_LAST: u16 = 16;
 
     pub(crate) fn is_from_client(&self) -> bool {
         self.flags & Self::FROM_CLIENT != 0
+    }
+
+    pub(crate) fn awaits_answer(&self) -> bool {
+        self.is_from_client() && self.flags & Self::SPOKE_LAST != 0
     }
 
     pub(crate) fn bytes(&self) -> u64 {

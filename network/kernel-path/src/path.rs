@@ -198,7 +198,7 @@ impl KernelPath {
             .clamp(MIN_PAUSE, self.unless_quiet(SURVEY_EVERY).min(QUIET_PAUSE)))
     }
 
-    /// Counts the connections. One that has carried no data for `idle_after` is not busy.
+    /// Counts the connections. One that has carried no data for `idle_after` is not busy, unless it awaits an answer.
     ///
     /// # Errors
     /// The kernel refused a call.

@@ -163,7 +163,7 @@ mod tests {
             .collect();
         assert_eq!(
             (crate::layout::VERSION, &sha256(code.as_bytes())[..16]),
-            (1, "ca24d21b629bc7d2"),
+            (1, "0ce943bbdb3f1c6e"),
             "if pinned maps of the last release no longer fit, raise layout::VERSION; then record the hash here"
         );
     }

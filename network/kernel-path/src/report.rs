@@ -74,7 +74,7 @@ pub struct TargetReport {
     pub id: String,
     /// Connections that are open or being opened.
     pub active: u64,
-    /// Those of them that are being opened, or have carried data within the time that the caller has named.
+    /// Those of them that are being opened, await an answer, or have carried data within the time that the caller has named.
     pub busy: u64,
     /// Connections that it has accepted.
     pub connected: u64,

@@ -96,6 +96,21 @@ fn a_connection_without_data_is_not_busy() {
 }
 
 #[test]
+fn a_connection_is_busy_while_its_client_awaits_an_answer() {
+    in_world(|world| {
+        let way = Way::Published;
+        world.serve([way.front(&[B1])]);
+        let busy = || world.host1.report_with(Duration::ZERO).fronts[0].targets[0].busy;
+        let connection = way.connect();
+        connection.ping();
+        wait_for(0, busy);
+        ROUTER.filter("forward", "ip daddr 10.99.3.2 drop");
+        connection.ask();
+        wait_for(1, busy);
+    });
+}
+
+#[test]
 fn connections_and_their_bytes_are_counted() {
     in_world(|world| {
         for target in [A2, B1] {

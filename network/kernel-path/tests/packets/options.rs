@@ -126,8 +126,9 @@ fn check_not_allowed(world: &World, way: Way, change: impl FnOnce(&mut Plan)) {
     let before = world.host2.report().totals.rejected;
     let mut changed = plan(HOST2, []);
     change(&mut changed);
-    world.host2.apply(changed);
+    // First, because it can be slow. Once its probes fail, host1 sends nothing that host2 could reject.
     let mut arrivals = Capture::on(B1);
+    world.host2.apply(changed);
     assert_eq!(way.connect().server, STACK);
     assert!(world.host2.report().totals.rejected > before);
     assert_eq!(arrivals.drain().iter().find(|seen| seen.flags == SYN), None);

@@ -136,6 +136,11 @@ impl Connection {
         assert!(result.is_ok(), "{self:?}: {result:?}");
     }
 
+    /// Sends a byte, and does not wait for its echo.
+    pub(crate) fn ask(&self) {
+        (&self.stream).write_all(b"?").unwrap();
+    }
+
     /// Sends about 4 MB and a FIN, and compares the echo. Its end arrives over a half-closed connection.
     #[track_caller]
     pub(crate) fn transfer(self) {
