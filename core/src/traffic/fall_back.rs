@@ -36,7 +36,7 @@ pub(crate) fn admit(
         .iter()
         .any(|it| it.options.forward == Forward::Kernel);
     let cause = match before.filter(|it| has_kernel && !needs_proxy(it)) {
-        Some(_) if needs_proxy(spec) => "this way of balancing",
+        Some(_) if needs_proxy(spec) => "--lb-prefer-local or this --lb-policy",
         Some(before) if spec.release.percent().is_some() && before.task != spec.task => {
             "a canary or blue-green update"
         }
@@ -61,9 +61,10 @@ fn blocked(state: &State, spec: &ServiceSpec) -> Option<(u16, String)> {
     });
     kept.find_map(|port| {
         let nodes = state.nodes().filter(|node| blocks(node, port));
-        let hosts: Vec<_> = nodes
+        let mut hosts: Vec<_> = nodes
             .map(|node| node.description.hostname.as_str())
             .collect();
+        hosts.sort_unstable();
         (!hosts.is_empty()).then(|| (port, hosts.join(", ")))
     })
 }

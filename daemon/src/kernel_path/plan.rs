@@ -57,7 +57,7 @@ pub(super) enum Hold {
     PreferLocal,
     #[error("the port or one of its tasks needs TLS, a route or the PROXY protocol")]
     Protocol,
-    #[error("a release compares the traffic of two versions")]
+    #[error("a canary or blue-green update compares the traffic of two versions")]
     Release,
     #[error("the balancer does not listen on the port")]
     Unbound,

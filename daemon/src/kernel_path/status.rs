@@ -23,7 +23,7 @@ pub(super) enum Cause {
     Unsupported(String),
     #[error("{0}")]
     Failed(String),
-    #[error("it no longer chooses the kernel path")]
+    #[error("it has no tasks any more, or no longer chooses the kernel path")]
     Withdrawn,
 }
 

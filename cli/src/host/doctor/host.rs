@@ -54,7 +54,8 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
 /// Lists what container networks and the kernel path have changed in the kernel of this host.
 fn kernel() -> Vec<Finding> {
     const SUBJECT: &str = "kernel";
-    const KERNEL_PATH: &str = "BPF program of the kernel path, at the ingress of uplinks and veths";
+    const KERNEL_PATH: &str =
+        "BPF program of the kernel path, on veths, and with forward=kernel on uplinks";
     match installed(Path::new(FILE_SYSTEM)) {
         Ok(found) => found
             .into_iter()
