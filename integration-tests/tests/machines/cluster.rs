@@ -131,9 +131,10 @@ pub(crate) fn leaves_nothing_behind(laptop: &Laptop) -> Result<()> {
     nothing_remains(packaged)
 }
 
+/// Volumes stay in the engine, and each keeps its stamp.
 fn nothing_remains(machine: Machine<'_>) -> Result<()> {
     let remains = machine.done(
-        "find /etc /usr/bin /usr/local /usr/lib/systemd /var/lib /run /dev/shm /sys/fs/bpf -xdev -name '*swarmlet*'
+        "find /etc /usr/bin /usr/local /usr/lib/systemd /var/lib /run /dev/shm /sys/fs/bpf -xdev -name '*swarmlet*' ! -name swarmlet-stamp
          systemctl list-units --all --plain --no-legend 'swarmlet*'
          pgrep --list-full --exact swarmlet || true
          docker ps --all --format 'container {{.Names}}'
