@@ -262,7 +262,7 @@ bench-core: ## Decisions over large clusters, and how their time grows.
 bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (as root; 20 minutes).
 	$(BENCH)
 
-bench-tls: bench-binaries ## The cost of HTTPS and of routes, compared with HAProxy (as root).
+bench-tls: bench-binaries ## The cost of HTTPS and of routes, compared with HAProxy and nginx (as root).
 	$(BENCH)
 
 bench-mesh: bench-binaries ## Published ports on both paths, compared with nft and HAProxy (as root; 5 minutes).
