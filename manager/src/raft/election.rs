@@ -33,6 +33,9 @@ use super::peer_liveness::PeerLiveness;
 use super::slack::Slack;
 use super::types::{Consensus, LogId, Peer, Vote};
 
+/// A longer wait is computed again after this time, because the slack in it may have ended.
+const REVIEW: Duration = Duration::from_secs(1);
+
 /// The pre-vote question: would you vote for a candidate whose log ends here?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Question {
@@ -162,7 +165,8 @@ impl Election {
         loop {
             let pause = self.draw(&mut random);
             let round = async {
-                sleep_until(self.due(pause).await?.max(not_before)).await;
+                let wake = self.due(pause).await?.min(Instant::now() + REVIEW);
+                sleep_until(wake.max(not_before)).await;
                 // The leader may have been heard during the pause.
                 if self.due(pause).await? <= Instant::now() {
                     self.try_to_stand().await?;

@@ -29,6 +29,9 @@ const MAX_SLACK: Duration = Duration::from_secs(8);
 /// How long one late timer counts: enough for all nodes to be heard again.
 const RECOVERY: Duration = Duration::from_secs(4);
 
+/// A follower needs to hear only its leader. What arrives within this time after a late timer may have waited in a queue.
+const BACKLOG: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Default)]
 pub(crate) struct Slack(Mutex<Delays>);
 
@@ -83,7 +86,9 @@ impl Slack {
     }
 
     pub(crate) fn hear(&self, leaders: Duration) {
-        self.lock().told = Some((Instant::now(), leaders.min(MAX_SLACK)));
+        let mut delays = self.lock();
+        delays.stall.take_if(|(end, _)| end.elapsed() >= BACKLOG);
+        delays.told = Some((Instant::now(), leaders.min(MAX_SLACK)));
     }
 
     /// The slack that follows from this manager's own delays.
@@ -130,6 +135,18 @@ mod tests {
         slack.note_timer(due);
         assert_eq!(slack.get(), Duration::from_secs(2));
         tokio::time::advance(RECOVERY).await;
+        assert_eq!(slack.get(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_has_recovered_once_it_hears_news_of_its_leader() {
+        let (slack, due) = (Slack::default(), Instant::now());
+        tokio::time::advance(Duration::from_secs(5)).await;
+        slack.note_timer(due);
+        slack.hear(Duration::ZERO);
+        assert_eq!(slack.get(), MAX_SLACK);
+        tokio::time::advance(BACKLOG).await;
+        slack.hear(Duration::ZERO);
         assert_eq!(slack.get(), Duration::ZERO);
     }
 
