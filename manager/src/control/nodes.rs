@@ -110,7 +110,8 @@ pub(super) fn may_remove(
     }
     if node.status.state != NodeState::Down {
         return Err(Status::failed_precondition(format!(
-            "node {} is not down and can't be removed",
+            "node {} is not down and can't be removed: run `swarmlet leave` on its host first, or add \
+             `--force`",
             node.id
         )));
     }

@@ -110,7 +110,10 @@ async fn a_node_is_removed_only_when_it_is_down_and_its_stream_ends() {
     let refused = remove("w1".to_owned(), false).await.unwrap_err();
     assert_eq!(
         refused.message(),
-        format!("node {} is not down and can't be removed", agent.id())
+        format!(
+            "node {} is not down and can't be removed: run `swarmlet leave` on its host first, or add `--force`",
+            agent.id()
+        )
     );
     let own = first.manager.identities().identity().node.to_string();
     let refused = remove(own.clone(), false).await.unwrap_err();
