@@ -206,7 +206,8 @@ fn carrier(client: u64, host: u64, took: Duration) -> Option<Carrier> {
     if host >= client * LEAST_SEGMENTS {
         return Some(Carrier::Proxy);
     }
-    let allowed = client * MOST_SEGMENTS + HEARTBEATS_PER_SECOND * took.as_secs_f64();
+    // A whole burst can fall into a short turn.
+    let allowed = client * MOST_SEGMENTS + HEARTBEATS_PER_SECOND * took.as_secs_f64().max(1.0);
     (host <= allowed).then_some(Carrier::Kernel)
 }
 
@@ -232,6 +233,8 @@ mod tests {
         let check = |client, host| carrier(client, host, Duration::from_secs(1));
         assert_eq!(check(50_000, 40), Some(Carrier::Kernel));
         assert_eq!(check(5_000, 520), Some(Carrier::Kernel));
+        let short = Duration::from_millis(400);
+        assert_eq!(carrier(7_000, 530, short), Some(Carrier::Kernel));
         assert_eq!(check(50_000, 100_000), Some(Carrier::Proxy));
         // A twentieth of the connections took the proxy.
         assert_eq!(check(50_000, 5_000), None);

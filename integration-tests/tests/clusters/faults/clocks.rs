@@ -1,4 +1,4 @@
-//! A clock that is wrong, and clocks that jump.
+//! A clock that is wrong, and clocks that jump. These tests need a debug build, also in `SWARMLET_BIN`.
 
 use std::{
     fs,
