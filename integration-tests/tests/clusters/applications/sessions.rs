@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, Stdio};
+use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -205,7 +206,11 @@ impl Clients {
             .env("NODE_PATH", NODE_MODULES)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        Ok(Self(Running(node.spawn()?)))
+        // Node makes an inherited pipe non-blocking, and the test runner then fails to write a long report.
+        let mut node = node.stderr(Stdio::piped()).spawn()?;
+        let mut errors = node.stderr.take().unwrap();
+        thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
+        Ok(Self(Running(node)))
     }
 
     /// Fails unless every client gets an answer within 10 s.
