@@ -249,6 +249,10 @@ test-machines: test-verifiers ## Also installs, upgrades, reboots and removes a 
 	$(BUILD) --bins --test machines
 	SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
 
+.PHONY: test-template
+test-template: ## Applies the Terraform template to moto (needs root or sudo, and micromamba; not in CI). ARGS='-k upgrade' selects cases.
+	integration-tests/template/run $(ARGS)
+
 # Benchmarks write their reports to target/bench. ROUNDS=N sets the number of rounds, and ARGS=--help lists the options.
 BENCH_OUT = $(abspath $(TARGET_DIR))/bench
 SWARMLET_TO_MEASURE = $(or $(SWARMLET_BIN),$(TARGET_DIR)/$(TRIPLE)/release/swarmlet)

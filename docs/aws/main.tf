@@ -1,52 +1,49 @@
-# The cluster `prod` behind an Application Load Balancer, in the default VPC. See ../aws.md.
-# The JSON files in this directory contain the cluster's name as well.
+# A cluster behind an Application Load Balancer: its network and its hosts. See template.md.
 
 terraform {
+  required_version = ">= 1.10"
+
   required_providers {
     aws = {
       source  = "hashicorp/aws"
-      version = "~> 6.0"
+      version = ">= 5.100, < 7"
     }
   }
 }
 
-variable "release" {
-  description = "URL of one release of swarmlet. Its install.sh determines the version of every new host."
-  type        = string
-}
-
-variable "zones" {
-  description = "Last letters of three availability zones"
-  type        = list(string)
-  default     = ["a", "b", "c"]
-}
-
-variable "backup_bucket" {
-  description = "Name of an existing bucket. With it, a group that has lost all hosts restores its backup. See ../backups.md."
-  type        = string
-  default     = ""
-}
-
 data "aws_caller_identity" "current" {}
-
-data "aws_region" "current" {}
 
 data "aws_partition" "current" {}
 
 locals {
-  # The policy files are written for the partition `aws`. China and GovCloud are other partitions.
-  arn         = "arn:${data.aws_partition.current.partition}:"
-  host_policy = replace(file("${path.module}/host-policy.json"), "arn:aws:", local.arn)
-  ci_policy   = replace(file("${path.module}/ci-policy.json"), "arn:aws:", local.arn)
+  name    = "swarmlet-${var.name}"
+  account = data.aws_caller_identity.current.account_id
+  arn     = "arn:${data.aws_partition.current.partition}:"
+  # Version 5 of the provider lacks `aws_region.region`, and version 6 deprecates `aws_region.name`.
+  region = split(":", data.aws_vpc.cluster.arn)[3]
 
-  restores     = var.backup_bucket != ""
-  restore_from = local.restores ? " --restore-from s3://${var.backup_bucket}/prod" : ""
+  subnets      = length(var.subnets) > 0 ? var.subnets : data.aws_subnets.default.ids
+  host_subnets = length(var.host_subnets) > 0 ? var.host_subnets : local.subnets
+  architecture = contains(data.aws_ec2_instance_type.host.supported_architectures, "arm64") ? "arm64" : "x86_64"
 }
 
 # Network
 
-data "aws_vpc" "default" {
-  default = true
+data "aws_subnet" "public" {
+  count = length(var.subnets)
+  id    = var.subnets[count.index]
+
+  lifecycle {
+    postcondition {
+      condition     = self.map_public_ip_on_launch || length(var.host_subnets) > 0
+      error_message = "${self.id} assigns no public addresses, so its hosts cannot reach AWS: turn that on, or set host_subnets."
+    }
+  }
+}
+
+data "aws_vpc" "cluster" {
+  id      = length(var.subnets) > 0 ? data.aws_subnet.public[0].vpc_id : null
+  default = length(var.subnets) > 0 ? null : true
 }
 
 data "aws_subnets" "default" {
@@ -56,31 +53,34 @@ data "aws_subnets" "default" {
   }
   filter {
     name   = "availability-zone"
-    values = [for zone in var.zones : "${data.aws_region.current.region}${zone}"]
+    values = [for zone in var.zones : "${local.region}${zone}"]
   }
 }
 
 resource "aws_security_group" "balancer" {
-  name   = "swarmlet-prod-lb"
-  vpc_id = data.aws_vpc.default.id
+  name   = "${local.name}-lb"
+  vpc_id = data.aws_vpc.cluster.id
 
-  ingress {
-    protocol    = "tcp"
-    from_port   = 80
-    to_port     = 80
-    cidr_blocks = ["0.0.0.0/0"]
+  dynamic "ingress" {
+    for_each = local.https ? [80, 443] : [80]
+    content {
+      protocol    = "tcp"
+      from_port   = ingress.value
+      to_port     = ingress.value
+      cidr_blocks = ["0.0.0.0/0"]
+    }
   }
   egress {
     protocol    = "-1"
     from_port   = 0
     to_port     = 0
-    cidr_blocks = [data.aws_vpc.default.cidr_block]
+    cidr_blocks = data.aws_vpc.cluster.cidr_block_associations[*].cidr_block
   }
 }
 
 resource "aws_security_group" "hosts" {
-  name   = "swarmlet-prod"
-  vpc_id = data.aws_vpc.default.id
+  name   = local.name
+  vpc_id = data.aws_vpc.cluster.id
 
   dynamic "ingress" {
     # 2373 is optional: without it, the kernel path falls back to the other ports.
@@ -118,14 +118,14 @@ resource "aws_security_group" "hosts" {
 # Load balancer
 
 resource "aws_lb" "prod" {
-  name            = "swarmlet-prod"
-  subnets         = data.aws_subnets.default.ids
+  name            = local.name
+  subnets         = local.subnets
   security_groups = [aws_security_group.balancer.id]
 }
 
 resource "aws_lb_target_group" "hosts" {
-  name                 = "swarmlet-prod"
-  vpc_id               = data.aws_vpc.default.id
+  name                 = local.name
+  vpc_id               = data.aws_vpc.cluster.id
   protocol             = "HTTP"
   port                 = 80
   deregistration_delay = 30
@@ -146,79 +146,46 @@ resource "aws_lb_listener" "http" {
   port              = 80
 
   default_action {
-    type             = "forward"
-    target_group_arn = aws_lb_target_group.hosts.arn
+    type             = local.https ? "redirect" : "forward"
+    target_group_arn = local.https ? null : aws_lb_target_group.hosts.arn
+
+    dynamic "redirect" {
+      for_each = aws_lb_listener.https
+      content {
+        protocol    = "HTTPS"
+        port        = redirect.value.port
+        status_code = "HTTP_301"
+      }
+    }
   }
-}
-
-# Role of the hosts
-
-resource "aws_iam_role" "host" {
-  name = "swarmlet-prod"
-  assume_role_policy = jsonencode({
-    Version   = "2012-10-17"
-    Statement = [{ Effect = "Allow", Action = "sts:AssumeRole", Principal = { Service = "ec2.amazonaws.com" } }]
-  })
-}
-
-resource "aws_iam_role_policy" "host" {
-  name   = "swarmlet"
-  role   = aws_iam_role.host.name
-  policy = local.host_policy
-}
-
-# The SSM agent provides shells, and runs deployments from CI.
-resource "aws_iam_role_policy_attachment" "ssm_agent" {
-  role       = aws_iam_role.host.name
-  policy_arn = "${local.arn}iam::aws:policy/AmazonSSMManagedInstanceCore"
-}
-
-resource "aws_iam_instance_profile" "host" {
-  name = "swarmlet-prod"
-  role = aws_iam_role.host.name
-}
-
-# Backups
-
-# The policy of the SSM agent reads every parameter. Only roles with kms:Decrypt on this key can read the backup key.
-resource "aws_kms_key" "backup_key" {
-  count       = local.restores ? 1 : 0
-  description = "Encrypts the parameter /swarmlet/prod/backup-key"
-}
-
-resource "aws_kms_alias" "backup_key" {
-  count         = local.restores ? 1 : 0
-  name          = "alias/swarmlet-prod"
-  target_key_id = aws_kms_key.backup_key[0].key_id
-}
-
-resource "aws_iam_role_policy" "backups" {
-  for_each = toset(local.restores ? ["backup", "restore"] : [])
-  name     = each.key
-  role     = aws_iam_role.host.name
-  policy = replace(
-    replace(file("${path.module}/${each.key}-policy.json"), "arn:aws:", local.arn),
-    "example-backups", var.backup_bucket
-  )
 }
 
 # Hosts
 
+data "aws_ec2_instance_type" "host" {
+  instance_type = var.instance_type
+}
+
 data "aws_ssm_parameter" "image" {
-  name = "/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-x86_64"
+  name = "/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-${local.architecture}"
 }
 
 resource "aws_launch_template" "host" {
-  name                   = "swarmlet-prod"
+  name                   = local.name
   image_id               = data.aws_ssm_parameter.image.insecure_value
-  instance_type          = "t3.small"
+  instance_type          = var.instance_type
   vpc_security_group_ids = [aws_security_group.hosts.id]
 
-  user_data = base64encode(<<-END
-    #!/bin/sh
-    curl -fsSL ${var.release}/install.sh | sh -s -- --docker && swarmlet join --aws prod${local.restore_from}
-  END
-  )
+  # The file is valid shell only after rendering. It has no first line `#!`, so that linters skip it.
+  user_data = base64encode(format("#!/bin/sh\n%s", templatefile("${path.module}/user-data.tftpl", {
+    name      = var.name
+    region    = local.region
+    release   = var.release
+    program   = one([for object in aws_s3_object.program : "s3://${object.bucket}/${object.key}"])
+    digest    = local.digest
+    backups   = local.backups
+    log_group = one(aws_cloudwatch_log_group.containers[*].name)
+  })))
 
   iam_instance_profile {
     arn = aws_iam_instance_profile.host.arn
@@ -238,14 +205,28 @@ resource "aws_launch_template" "host" {
     http_tokens                 = "required"
     http_put_response_hop_limit = 1
   }
+
+  lifecycle {
+    precondition {
+      condition     = var.program == "" || var.release == ""
+      error_message = "Both program and release are set: remove one of them."
+    }
+  }
 }
 
+# The desired capacity is not set, because swarmlet may change it.
 resource "aws_autoscaling_group" "hosts" {
-  name                = "swarmlet-prod"
-  min_size            = 3
-  max_size            = 9
-  vpc_zone_identifier = data.aws_subnets.default.ids
+  name                = local.name
+  min_size            = var.min_size
+  max_size            = var.max_size
+  vpc_zone_identifier = local.host_subnets
   target_group_arns   = [aws_lb_target_group.hosts.arn]
+
+  # A host that restores the cluster may need all the time of its launch hook.
+  wait_for_capacity_timeout = "60m"
+
+  # Otherwise a host that waits in its launch hook could make `terraform destroy` time out.
+  force_delete = true
 
   # With ELB, the group would terminate every drained host.
   health_check_type = "EC2"
@@ -270,18 +251,18 @@ resource "aws_autoscaling_group" "hosts" {
     default_result       = "ABANDON"
   }
 
-  # ci-policy.json selects the hosts by this tag.
+  # admin-policy.json and ci-policy.json select the hosts by this tag.
   tag {
     key                 = "swarmlet"
-    value               = "prod"
+    value               = var.name
     propagate_at_launch = true
   }
 
   depends_on = [
     aws_iam_role_policy.host,
-    aws_iam_role_policy.backups,
-    aws_iam_role_policy_attachment.ssm_agent,
-    aws_kms_alias.backup_key,
+    aws_iam_role_policy.files,
+    aws_iam_role_policy.optional,
+    terraform_data.storage,
   ]
 }
 
@@ -292,26 +273,4 @@ resource "aws_autoscaling_lifecycle_hook" "drain" {
   lifecycle_transition   = "autoscaling:EC2_INSTANCE_TERMINATING"
   heartbeat_timeout      = 300
   default_result         = "CONTINUE"
-}
-
-# Deployments from CI
-
-resource "aws_ssm_document" "deploy" {
-  name          = "swarmlet-deploy"
-  document_type = "Command"
-  content       = file("${path.module}/deploy-document.json")
-}
-
-resource "aws_iam_policy" "ci" {
-  name   = "swarmlet-prod-ci"
-  policy = replace(local.ci_policy, "ACCOUNT", data.aws_caller_identity.current.account_id)
-}
-
-output "url" {
-  value = "http://${aws_lb.prod.dns_name}"
-}
-
-output "ci_policy" {
-  description = "Attach this policy to the role of your CI jobs."
-  value       = aws_iam_policy.ci.arn
 }

@@ -1,0 +1,45 @@
+output "url" {
+  value = local.https ? "https://${var.domain}" : "http://${aws_lb.prod.dns_name}"
+}
+
+output "host" {
+  description = "The value for `swarmlet --host`"
+  value       = "aws://${var.name}"
+}
+
+output "backups" {
+  value = local.backups
+}
+
+output "admin_policy" {
+  description = "Attach this policy to users and roles that use `--host aws://`. It gives root access to the hosts."
+  value       = aws_iam_policy.admin.arn
+}
+
+output "ci_policy" {
+  description = "Attach this policy to the role of CI jobs that use `--via ssm`."
+  value       = aws_iam_policy.ci.arn
+}
+
+output "host_role" {
+  value = aws_iam_role.host.arn
+}
+
+output "host_security_group" {
+  description = "Allow this group in the security groups of your databases."
+  value       = aws_security_group.hosts.id
+}
+
+# IAM stores a role in `Principal` by its unique ID. The trust would then end with `terraform destroy`.
+output "task_trust_policy" {
+  description = "Trust policy for the roles swarmlet-NAME-task-*"
+  value = jsonencode({
+    Version = "2012-10-17"
+    Statement = [{
+      Effect    = "Allow"
+      Action    = "sts:AssumeRole"
+      Principal = { AWS = "${local.arn}iam::${local.account}:root" }
+      Condition = { ArnEquals = { "aws:PrincipalArn" = aws_iam_role.host.arn } }
+    }]
+  })
+}

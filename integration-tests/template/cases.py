@@ -1,0 +1,243 @@
+"""Applies the template in docs/aws to moto, which boots no hosts and enforces no policies. `run` starts this file."""
+
+import json
+import os
+import re
+import tempfile
+import unittest
+import uuid
+from pathlib import Path
+from typing import Any
+
+from stage import ACCOUNT, REPOSITORY, Failed, Host, Template, aws, launch_data, reset_moto, run, start_moto
+
+BUCKET = f"swarmlet-prod-{ACCOUNT}-eu-west-1"
+KEY, ALIAS = "/swarmlet/prod/backup-key", "alias/swarmlet-prod"
+RELEASE = "https://example.com/swarmlet"
+# Version 0.2.0, and a later commit in which the template is still one file.
+EARLIER = ["a314a1f3", "a7883f8e"]
+
+
+def create_zone(name: str, **options: object) -> str:
+    return str(aws("route53").create_hosted_zone(Name=name, CallerReference=str(uuid.uuid4()), **options)["HostedZone"]["Id"])
+
+
+def record_types(zone: str) -> set[str]:
+    return {each["Type"] for each in aws("route53").list_resource_record_sets(HostedZoneId=zone)["ResourceRecordSets"]}
+
+
+def create_bucket(name: str) -> None:
+    aws("s3").create_bucket(Bucket=name, CreateBucketConfiguration={"LocationConstraint": "eu-west-1"})
+
+
+def objects(bucket: str) -> list[str]:
+    return [each["Key"] for each in aws("s3").list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+
+def listeners() -> dict[int, str]:
+    (balancer,) = aws("elbv2").describe_load_balancers(Names=["swarmlet-prod"])["LoadBalancers"]
+    found = aws("elbv2").describe_listeners(LoadBalancerArn=balancer["LoadBalancerArn"])["Listeners"]
+    return {each["Port"]: each["DefaultActions"][0]["Type"] for each in found}
+
+
+def groups() -> dict[str, Any]:
+    found = aws("autoscaling").describe_auto_scaling_groups()["AutoScalingGroups"]
+    return {each["AutoScalingGroupName"]: each for each in found}
+
+
+def resources(role: str, action: str) -> set[str]:
+    """The resources on which a role may perform an action."""
+    def listed(value: str | list[str]) -> list[str]:
+        return [value] if isinstance(value, str) else value
+
+    iam = aws("iam")
+    assert not iam.list_attached_role_policies(RoleName=role)["AttachedPolicies"]
+    return {
+        resource
+        for name in iam.list_role_policies(RoleName=role)["PolicyNames"]
+        for statement in iam.get_role_policy(RoleName=role, PolicyName=name)["PolicyDocument"]["Statement"]
+        if action in listed(statement["Action"])
+        for resource in listed(statement["Resource"])
+    }
+
+
+def join(name: str, bucket: str) -> str:
+    return f"swarmlet join --aws {name} --restore-from s3://{bucket}/{name} --backup-to s3://{bucket}/{name}"
+
+
+class Cases(unittest.TestCase):
+    def setUp(self) -> None:
+        reset_moto()
+
+    def back_up(self, bucket: str) -> None:
+        aws("s3").put_object(Bucket=bucket, Key="prod/backup", Body=b"data")
+        aws("ssm").put_parameter(Name=KEY, Type="SecureString", KeyId=ALIAS, Value="sesame")
+        self.key = aws("kms").describe_key(KeyId=ALIAS)["KeyMetadata"]["KeyId"]
+
+    def check_backup(self, bucket: str) -> None:
+        self.assertIn("prod/backup", objects(bucket))
+        self.assertEqual(aws("ssm").get_parameter(Name=KEY, WithDecryption=True)["Parameter"]["Value"], "sesame")
+        key = aws("kms").describe_key(KeyId=ALIAS)["KeyMetadata"]
+        self.assertEqual((key["KeyId"], key["KeyState"]), (self.key, "Enabled"))
+
+    def check_settled(self, template: Template) -> None:
+        with self.subTest("the next plan is empty"):
+            self.assertEqual(template.plan(), {}, template.planned)
+            self.assertNotIn("Warning", template.planned)
+
+    def test_domain_destroy_and_apply_again(self) -> None:
+        zone = create_zone("example.com")
+        create_zone("com")
+        create_zone("op.example.com")
+        vpc = {"VPCRegion": "eu-west-1", "VPCId": aws("ec2").describe_vpcs()["Vpcs"][0]["VpcId"]}
+        create_zone("shop.example.com", VPC=vpc, HostedZoneConfig={"PrivateZone": True})
+        template = Template(domain="shop.example.com")
+        template.run("fmt", "-check")
+        program = template.build()
+        outputs = template.apply()
+        self.assertEqual(outputs["url"], "https://shop.example.com")
+        self.assertEqual(listeners(), {80: "redirect", 443: "forward"})
+        self.assertEqual(record_types(zone), {"NS", "SOA", "A", "CNAME"})
+        self.assertTrue(all(aws("s3").get_public_access_block(Bucket=BUCKET)["PublicAccessBlockConfiguration"].values()))
+        self.assertEqual(aws("iam").get_policy(PolicyArn=outputs["admin_policy"])["Policy"]["AttachmentCount"], 0)
+        self.assertEqual(resources("swarmlet-prod", "s3:PutObject"), {f"arn:aws:s3:::{BUCKET}/prod/*"})
+        self.assertIn(f"arn:aws:s3:::{BUCKET}/swarmlet/*", resources("swarmlet-prod", "s3:GetObject"))
+        aws("autoscaling").set_desired_capacity(AutoScalingGroupName="swarmlet-prod", DesiredCapacity=5)
+        self.check_settled(template)
+
+        (uploaded,) = objects(BUCKET)
+        aws("s3").put_object(Bucket=BUCKET, Key=uploaded, Body=b"damaged")
+        host = Host("prod")
+        self.assertRaisesRegex(Failed, "wrong SHA-256 digest", host.boot)
+        self.assertEqual(host.calls(), [])
+
+        template.build(content=b"next version")
+        template.apply()
+        self.assertEqual(groups()["swarmlet-prod"]["DesiredCapacity"], 5)
+        self.assertEqual(Host("prod").boot(), [
+            "dnf install --assumeyes docker", "systemctl enable --now docker", "swarmlet install",
+            "ln -sf /usr/local/bin/swarmlet /usr/sbin/swarmlet", join("prod", BUCKET),
+        ])
+
+        self.back_up(BUCKET)
+        program.unlink()
+        template.destroy()
+        self.assertEqual((groups(), objects(BUCKET)), ({}, ["prod/backup"]))
+        self.check_backup(BUCKET)
+        self.assertEqual(record_types(zone), {"NS", "SOA"})
+        # moto refuses to create a record that the zone has had before.
+        aws("route53").delete_hosted_zone(Id=zone)
+        create_zone("example.com")
+        template.build()
+        self.assertEqual(template.apply(), outputs | {"host_security_group": launch_data("prod")["SecurityGroupIds"][0]})
+        self.check_backup(BUCKET)
+        self.assertEqual(Host("prod").boot()[-1], join("prod", BUCKET))
+
+    def test_second_cluster_with_all_options(self) -> None:
+        first = Template(release=RELEASE)
+        first.apply()
+        self.assertEqual(listeners(), {80: "forward"})
+        self.assertEqual(Host("prod", flags="").boot(), ["install.sh --docker", "swarmlet join --aws prod"])
+        self.assertEqual(Host("prod", flags="--restore-from URL").boot()[-1],
+                         f"swarmlet join --aws prod --restore-from s3://{BUCKET}/prod")
+
+        ec2 = aws("ec2")
+        vpc = ec2.create_vpc(CidrBlock="10.1.0.0/16")["Vpc"]["VpcId"]
+        subnets = [
+            ec2.create_subnet(VpcId=vpc, CidrBlock=f"10.1.{n}.0/24", AvailabilityZone=f"eu-west-1{zone}")["Subnet"]["SubnetId"]
+            for n, zone in enumerate("abab")
+        ]
+        secret, key = f"arn:aws:secretsmanager:eu-west-1:{ACCOUNT}:secret:rds!db-1", f"arn:aws:kms:eu-west-1:{ACCOUNT}:key/1"
+        second = Template(
+            name="prod-eu", deploy_document=False, instance_type="t4g.small", min_size=1, max_size=2, log_days=30,
+            subnets=subnets[:2], backup_bucket="my-prod-data", secret_arns=[secret], secret_key_arns=[key],
+        )
+        second.build("aarch64", "small")
+        self.assertRaisesRegex(Failed, "assigns no public addresses", second.plan)
+        second.variables["host_subnets"] = subnets[2:]
+        second.apply()
+        self.check_settled(second)
+        name = "swarmlet-prod-eu"
+        self.assertCountEqual(groups()[name]["VPCZoneIdentifier"].split(","), subnets[2:])
+        image = aws("ssm").get_parameter(Name="/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-arm64")
+        self.assertEqual(launch_data("prod-eu")["ImageId"], image["Parameter"]["Value"])
+        self.assertEqual(resources(name, "s3:PutObject"), {"arn:aws:s3:::my-prod-data/prod-eu/*"})
+        self.assertEqual(resources(name, "sts:AssumeRole"), {f"arn:aws:iam::{ACCOUNT}:role/{name}-task-*"})
+        self.assertEqual(resources(name, "logs:PutLogEvents"), {"arn:aws:logs:*:*:log-group:/swarmlet/prod-eu:*"})
+        self.assertIn(secret, resources(name, "secretsmanager:GetSecretValue"))
+        self.assertIn(key, resources(name, "kms:Decrypt"))
+        for policy in first.directory.glob("*-policy.json"):
+            self.assertNotRegex(policy.read_text(), r"prod-?\*", "this pattern includes the other cluster")
+        host = Host("prod-eu")
+        self.assertEqual(host.boot()[-1], join("prod-eu", "my-prod-data"))
+        options = json.loads((host.root / "daemon.json").read_text())["log-opts"]
+        self.assertEqual((options["awslogs-group"], options["mode"]), ("/swarmlet/prod-eu", "non-blocking"))
+        second.destroy()
+        self.check_settled(first)
+
+        first.variables.update(domain="example.com", dns_zone_id=create_zone("example.com").split("/")[-1])
+        first.apply()
+        self.assertEqual(listeners(), {80: "redirect", 443: "forward"})
+        first.variables["domain"] = ""
+        first.apply()
+        self.assertEqual(listeners(), {80: "forward"})
+
+    def test_mistakes_fail_the_plan(self) -> None:
+        template = Template()
+        for variables, error in [
+            ({}, "Cannot read the program .* run `make build`"),
+            ({"program": str(template.build("aarch64"))}, "is not a program for linux-amd64, which t3.small needs"),
+            ({"program": "main.tf", "release": RELEASE}, "Both program and release"),
+            ({"release": RELEASE, "domain": "example.org"}, "0 public zones for example.org"),
+            ({"name": "prod-task-web"}, "overlap"),
+        ]:
+            with self.subTest(error):
+                template.variables = dict(variables)
+                self.assertRaisesRegex(Failed, error, template.plan)
+
+    @unittest.skipIf("aws-5." in os.environ["PROVIDERS"], "the earlier templates need version 6 of the provider")
+    def test_upgrade(self) -> None:
+        for commit in EARLIER:
+            for bucket in ["my-backups", ""]:
+                with self.subTest(commit=commit, bucket=bucket):
+                    reset_moto()
+                    self.check_upgrade(commit, bucket)
+
+    def check_upgrade(self, commit: str, bucket: str) -> None:
+        template = Template(commit, release=RELEASE, backup_bucket=bucket, zones=["a", "b"])
+        template.apply()
+        if bucket:
+            create_bucket(bucket)
+            self.back_up(bucket)
+        template.check_out()
+        deleted = {address: actions for address, actions in template.plan().items() if "delete" in actions}
+        self.assertEqual(deleted, {"aws_iam_role_policy_attachment.ssm_agent": ["delete"]}, template.planned)
+        template.apply()
+        self.check_settled(template)
+        self.assertEqual(Host("prod").boot()[-1], join("prod", bucket or BUCKET))
+        if bucket:
+            template.destroy()
+            self.check_backup(bucket)
+
+    def test_commands_of_the_cli_page(self) -> None:
+        directory = REPOSITORY / "docs/aws"
+        (commands,) = re.findall(r"```sh\n(.*?)```", (directory / "cli.md").read_text(), re.DOTALL)
+        run("sh", "-ec", commands, cwd=directory)
+        self.assertEqual(list(groups()), ["swarmlet-prod"])
+        self.assertEqual(resources("swarmlet-prod", "s3:PutObject"), {f"arn:aws:s3:::{BUCKET}/prod/*"})
+        self.back_up(BUCKET)
+
+        def create_storage(account: str) -> None:
+            run("env", f"ACCOUNT={account}", "REGION=eu-west-1", "NAME=prod", "sh", directory / "create-storage.sh")
+
+        self.assertRaisesRegex(Failed, "set AWS_PROFILE", create_storage, "111111111111")
+        aws("kms").schedule_key_deletion(KeyId=self.key)
+        self.assertRaisesRegex(Failed, "has the state PendingDeletion", create_storage, ACCOUNT)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as home, start_moto(Path(home)) as moto:
+        try:
+            unittest.main()
+        finally:
+            moto.kill()
