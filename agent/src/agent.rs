@@ -27,6 +27,7 @@ use crate::bulk::Carrier;
 use crate::cleaner::Cleaner;
 use crate::connection::Connection;
 use crate::connector::Connector;
+use crate::credentials::Credentials;
 use crate::description::{GenericResources, NodeFacts};
 use crate::diagnosis::{self, Told, Watched, Watcher};
 use crate::executor::Executor;
@@ -260,6 +261,7 @@ impl Agent {
         let farewell = Farewell::default();
         let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &stop);
         let cleaner = Cleaner::new(&runtime, &scope, &identities, &connected);
+        let credentials = Credentials::new(&scope, &identities, &connected, &store, &suggested);
         let session = Session {
             agent: random(),
             publisher,
@@ -292,7 +294,9 @@ impl Agent {
             logged: BTreeMap::new(),
         };
         let mut parts = JoinSet::new();
-        parts.spawn(worker.with_files(files).run(stop.clone()));
+        parts.extend(credentials.clone().map(|it| it.run(stop.clone())));
+        let worker = worker.with_files(files).with_credentials(credentials);
+        parts.spawn(worker.run(stop.clone()));
         let connector = Connector {
             host: network,
             worker: handle.clone(),
@@ -304,9 +308,7 @@ impl Agent {
         parts.spawn(session.run(stop.clone()));
         parts.spawn(watcher.run(stop.clone()));
         parts.spawn(cleaner.run(stop.clone()));
-        if let Some(listener) = probe {
-            parts.spawn(diagnosis::answer(listener, stop.clone()));
-        }
+        parts.extend(probe.map(|listener| diagnosis::answer(listener, stop.clone())));
         Ok(Self {
             worker: handle,
             runtime,

@@ -78,6 +78,8 @@ impl Connector {
         let networks = NodeNetworks {
             node: self.scope.node.clone(),
             table,
+            credentials: crate::credentials::directory(&self.scope)
+                .filter(|_| own.values().any(|task| task.has_role)),
             own,
         };
         self.host.apply(networks).await

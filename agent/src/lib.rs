@@ -21,6 +21,7 @@ mod cleaner;
 mod connection;
 mod connector;
 mod copier;
+mod credentials;
 mod description;
 mod diagnosis;
 mod executor;

@@ -78,6 +78,13 @@ pub enum Command {
     ShowBackupKey,
     /// Replaces the backup key with one that contains it, and that a user has seen.
     ReplaceBackupKey(BackupKey),
+    /// Records a decision about the number of hosts.
+    ScaleHosts {
+        /// The version of the cluster that the leader saw.
+        expected: Version,
+        /// `None` once scaling is off.
+        scaling: Option<crate::model::HostScaling>,
+    },
     /// Applies all staged changes that return the cluster to a backup, or none.
     Restore(Box<Restoration>),
     /// Records that a volume no longer waits for its data from a backup set.

@@ -56,14 +56,18 @@ pub use data::{
     backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files, images, operations,
     restore, volumes,
 };
-pub use nodes::{clock, diagnosis, divergence, leader, liveness, notices, recovery, rejoin, seats};
+pub use nodes::{
+    clock, diagnosis, divergence, hosts, leader, liveness, notices, recovery, rejoin, seats,
+};
 pub use observe::{condition, events, exec, findings, logs, notifications};
-pub use rollout::{admission, defaults, deployment, difference, edit, plan, release, verdict};
+pub use rollout::{
+    admission, defaults, deployment, difference, edit, plan, release, secret_variables, verdict,
+};
 pub use round::next_deadline;
 use tasks::removal;
 pub use tasks::{
-    assignment, autoscale, check, drain, one_off, orchestrator, rebalance, rerun, restart_policy,
-    scheduler, triggers,
+    assignment, autoscale, aws_roles, check, drain, one_off, orchestrator, rebalance, rerun,
+    restart_policy, scheduler, triggers,
 };
 use traffic::handover;
 pub use traffic::{certificates, endpoints, fall_back, guards, networks, private_ports, redirects};

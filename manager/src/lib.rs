@@ -7,7 +7,8 @@
 //! - `dispatcher`: sends assignments and endpoint tables to agents and receives their reports
 //! - `ca`: admits nodes and signs their certificates
 //! - `acme`: orders the certificates of published names
-//! - `roles`, `notices` and `aws`: replace managers and hosts that go away
+//! - `roles`, `notices` and `instances`: replace managers and hosts that go away
+//! - `aws`: roles of tasks, and the number of hosts
 //! - `notifier`: posts failures to the user's URL
 //! - `cluster_backup`, `cluster_restore` and `returning`: back up the state, and restore it with its volumes
 //! - `control`: the API of the command line
@@ -47,6 +48,7 @@ mod events;
 mod exec;
 mod forward;
 mod images;
+mod instances;
 mod leader;
 mod logs;
 mod manager;

@@ -33,9 +33,11 @@ use swarmlet_proto::v1::one_offs_server::OneOffsServer;
 use swarmlet_proto::v1::peer_server::PeerServer;
 use swarmlet_proto::v1::releases_server::ReleasesServer;
 use swarmlet_proto::v1::restores_server::RestoresServer;
+use swarmlet_proto::v1::task_roles_server::TaskRolesServer;
 use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 
 use crate::access::{self, Gate};
+use crate::aws::roles::TaskRolesService;
 use crate::builds::BuildService;
 use crate::bulk::BulkService;
 use crate::ca::CaService;
@@ -64,7 +66,7 @@ use crate::request::CA_LIMIT_BYTES;
 use crate::returning::{Failures, Fetcher};
 use crate::scheduled::{self, ScheduleService};
 use crate::volumes::Volumes;
-use crate::{acme, aws, consistency, evacuation, revocation, roles};
+use crate::{acme, aws, consistency, evacuation, instances, revocation, roles};
 
 /// Size limit in bytes for a report from another manager. One report covers many nodes.
 const MAX_REPORT_BYTES: usize = 16 << 20;
@@ -247,7 +249,8 @@ impl Manager {
         tasks.spawn(consistency::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(acme::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(notifier::run(raft.clone(), stop()));
-        tasks.spawn(aws::run(raft.clone(), stop()));
+        tasks.spawn(instances::run(raft.clone(), stop()));
+        tasks.spawn(aws::group::run(raft.clone(), volatile.clone(), stop()));
         tasks.spawn(leader::run(raft.clone(), volatile, features, stop()));
         tasks.spawn(feed::run(inner.feed.clone(), raft.clone(), stop()));
         tasks.spawn(collector::run(
@@ -320,6 +323,7 @@ impl Manager {
             )))
             .add_service(RestoresServer::new(self.restores()))
             .add_service(DispatcherServer::new(dispatcher))
+            .add_service(TaskRolesServer::new(TaskRolesService(inner.raft.clone())))
             .add_service(CleanupServer::new(CleanupService(inner.raft.clone())))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
             .add_service(ReleasesServer::new(self.control()))

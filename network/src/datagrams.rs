@@ -91,6 +91,7 @@ impl Datagrams {
                     }
                 });
             }
+            Ok((_, Target::Credentials(_))) => {}
             Ok((client, Target::Service(_))) => self.serve_service(client, destination, payload),
             Ok((client, Target::Task { node, end })) => self.forward(client, &node, end, payload),
             Err(denied) => tracing::debug!(%source, %destination, %denied, "datagram denied"),

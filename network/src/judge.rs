@@ -25,6 +25,8 @@ pub struct End {
 /// Where a connection leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
+    /// The [credentials](crate::credentials) in this directory.
+    Credentials(std::path::PathBuf),
     /// The resolver of the network.
     Resolver,
     /// A port of a service: one of its tasks must be chosen.
@@ -64,6 +66,20 @@ pub fn outgoing(
     destination: SocketAddrV4,
 ) -> Result<(End, Target), Denied> {
     let node = &index.table().node;
+    if let Some(directory) = index
+        .table()
+        .credentials
+        .as_ref()
+        .filter(|_| destination == crate::table::CREDENTIALS)
+    {
+        return match index.holder(*source.ip()) {
+            Some((_, Holder::Task(_, task))) if task.node == *node => Ok((
+                End::new(task, source.port()),
+                Target::Credentials(directory.clone()),
+            )),
+            _ => Err(Denied::Source),
+        };
+    }
     let (network, holder) = index.holder(*destination.ip()).ok_or(Denied::Destination)?;
     let client = match index.holder(*source.ip()) {
         Some((from, _)) if from.range != network.range => return Err(Denied::OtherNetwork),

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 pub use swarmlet_bpf::FILE_SYSTEM;
-use swarmlet_bpf::{BpfError, Open, Protocol, Range, Steering};
+use swarmlet_bpf::{BpfError, CREDENTIALS, Open, Protocol, Range, Steering};
 pub use swarmlet_proto::bridge::PREFIX as BRIDGE_PREFIX;
 use tokio::sync::oneshot;
 
@@ -63,6 +63,22 @@ pub struct Wanted {
     /// The addresses of containers on this host. An address must be here from before the container's
     /// start until after its end, or the container has no connections.
     pub own: BTreeSet<Ipv4Addr>,
+    /// Whether the relay answers requests for credentials. Otherwise they leave the host, which may itself run on ECS.
+    pub has_credentials: bool,
+}
+
+impl Wanted {
+    /// The addresses that lead to the relay.
+    fn ranges(&self) -> impl Iterator<Item = Range> {
+        let credentials = Range {
+            base: *CREDENTIALS.ip(),
+            prefix: 32,
+        };
+        self.bridges
+            .iter()
+            .map(|bridge| bridge.range)
+            .chain(self.has_credentials.then_some(credentials))
+    }
 }
 
 /// The bridge of a network on this host.
@@ -317,7 +333,7 @@ impl Owner {
         let bridges = wanted.bridges.iter();
         // Also those of routes that could not be removed.
         let mut ranges = self.inventory.ranges();
-        ranges.extend(bridges.clone().map(|bridge| bridge.range));
+        ranges.extend(wanted.ranges());
         let addresses = bridges.map(|bridge| bridge.address).collect();
         self.steering.set_ranges(&ranges, &addresses)?;
         self.has_ranges = true;

@@ -24,6 +24,7 @@
 //! * `pings`: replies for services and for tasks of other hosts;
 //! * `names`: what a name means to a container;
 //! * `resolver`: DNS for containers;
+//! * [`credentials`]: the credentials of IAM roles for containers;
 //! * `inbound`: connections that other relays ask for;
 //! * `link` and `wire`: TLS connections between relays, and what is said on them;
 //! * `watchdog`: whether the other host of a link is lost;
@@ -126,6 +127,7 @@
 
 mod buffer;
 mod carry;
+pub mod credentials;
 mod datagrams;
 mod inbound;
 pub mod index;

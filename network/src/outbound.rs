@@ -127,6 +127,10 @@ impl Outbound {
                 let link = self.connect_remote(&source, &node, end).await;
                 link.ok().map(|link| (Path::Remote(link), None))
             }
+            Target::Credentials(directory) => {
+                crate::credentials::serve(client, &directory, Some(&source.task)).await;
+                return None;
+            }
             Target::Resolver => {
                 if let Err(error) = self.resolver.serve(client, *source.address.ip()).await {
                     tracing::debug!(?source, %error, "a connection with queries has ended");

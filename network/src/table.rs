@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-pub use swarmlet_bpf::{Open, Protocol, Range};
+pub use swarmlet_bpf::{CREDENTIALS, Open, Protocol, Range};
 use swarmlet_lb::table::{ListenAddress, Policy};
 use swarmlet_proto::bridge;
 
@@ -39,6 +40,9 @@ pub struct Table {
     /// The name servers of this node's tasks that do not use those of the host, by the task's id.
     #[serde(default)]
     pub name_servers: BTreeMap<String, Vec<IpAddr>>,
+    /// The directory with the [credentials](crate::credentials), if a task of this node has an IAM role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<PathBuf>,
 }
 
 /// A port of a task of this node that a service publishes.
@@ -159,6 +163,11 @@ impl Table {
     #[must_use]
     pub fn open(&self) -> BTreeSet<Open> {
         let mut open = BTreeSet::new();
+        open.extend(self.credentials.as_ref().map(|_| Open {
+            address: *CREDENTIALS.ip(),
+            protocol: Protocol::Tcp,
+            port: Some(CREDENTIALS.port()),
+        }));
         for network in &self.networks {
             let mut add = |address, protocol, port| {
                 open.insert(Open {

@@ -146,7 +146,9 @@ install_deb() {
 	fi
 	if [ -n "$docker" ] && ! has dockerd; then
 		apt_get update
-		apt_get install docker.io
+		# Ubuntu only suggests buildx, and Debian 12 has BuildKit without it.
+		buildx=$(apt-cache pkgnames docker-buildx | grep -x docker-buildx) || buildx=
+		apt_get install docker.io ${buildx:+"$buildx"}
 	fi
 }
 

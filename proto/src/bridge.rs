@@ -6,6 +6,9 @@ use std::net::Ipv4Addr;
 /// The names of all bridges begin with this.
 pub const PREFIX: &str = "swl-";
 
+/// Where containers ask for the credentials of their IAM role, as on ECS. The name of a file follows.
+pub const CREDENTIALS_PATH: &str = "/v2/credentials/";
+
 /// The address of the resolver on each host, in a network whose first address is `base`.
 #[must_use]
 pub const fn resolver(base: Ipv4Addr) -> Ipv4Addr {

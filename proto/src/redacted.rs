@@ -33,5 +33,6 @@ redacted!(
     RestoreClusterRequest,
     SaveClusterResponse,
     ShowBackupKeyResponse,
+    RoleCredentials,
     RootCa,
 );

@@ -184,6 +184,7 @@ pub static RPCS: &[Rpc] = &[
     row("Ca/Join",                          Anybody,          Closed, Changes, Leader),
     row("Ca/Renew",                         NodesEvenExpired, Closed, Changes, Leader),
     row("Dispatcher/Session",               Nodes,            Closed, Changes, AnyManager),
+    row("TaskRoles/AssumeRole",             Nodes,            Closed, Reveals, AnyManager),
     row("Cleanup/FindNeeds",                Nodes,            Closed, Reads,   Leader),
     row("Notices/Announce",                 Nodes,            Closed, Changes, Leader),
     row("Bulk/Invite",                      Managers,         Closed, Changes, AnyManager),

@@ -6,7 +6,7 @@ use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use swarmlet_core::model::{FileSpec, PortTls, Timestamp};
+use swarmlet_core::model::{FileSpec, InvalidSpec, PortTls, ServiceSpec, Timestamp};
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
 
@@ -68,6 +68,31 @@ pub enum Unusable {
 pub struct UnusableSecret {
     name: String,
     flaw: Unusable,
+}
+
+/// Checks a secret that is not stored yet against the ports of a service that use it, as passwords or as a certificate.
+///
+/// # Errors
+/// The balancers could not use it.
+pub fn check_port_secret(
+    service: &ServiceSpec,
+    secret: &FileSpec,
+    now: Timestamp,
+) -> Result<(), InvalidSpec> {
+    if service
+        .password_secrets()
+        .any(|(name, _)| name == secret.name)
+    {
+        swarmlet_core::guards::check_passwords(secret)?;
+    }
+    for tls in service
+        .tls()
+        .filter(|tls| tls.secret.as_ref() == Some(&secret.name))
+    {
+        Leaf::check_secret(secret, &tls.names, now)
+            .map_err(|error| InvalidSpec(error.to_string()))?;
+    }
+    Ok(())
 }
 
 impl Leaf {

@@ -35,6 +35,8 @@ pub enum Duty {
     Depart,
     /// Finding the managers in the cluster's parameter.
     FindManagers,
+    /// Renewing the credentials of the IAM roles of tasks.
+    Credentials,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -130,6 +132,11 @@ impl Duty {
                 "ec2-departure",
                 "cannot leave the load balancers and the Auto Scaling group, so connections may break when it ends",
                 "compare the permissions of the instance's role with docs/aws/host-policy.json",
+            ],
+            Self::Credentials => [
+                "aws-credentials",
+                "cannot renew the credentials of a task's IAM role, so the task loses its access to AWS when they expire",
+                "check that the node reaches a manager, and that the managers can assume the role",
             ],
             Self::FindManagers => [
                 "ec2-managers",

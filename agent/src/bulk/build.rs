@@ -24,7 +24,14 @@ pub(super) async fn answer(
 ) -> io::Result<()> {
     let engine = engine
         .ok_or_else(|| io::Error::other("its tasks are plain processes, so it has no engine"))?;
-    let environment = vec![("DOCKER_HOST".to_owned(), engine.to_owned())];
+    let mut environment = vec![("DOCKER_HOST".to_owned(), engine.to_owned())];
+    // buildx would write to `DOCKER_CONFIG`, which the daemon's unit may make read-only.
+    if std::env::var_os("DOCKER_CONFIG").is_some() && std::env::var_os("BUILDX_CONFIG").is_none() {
+        environment.push((
+            "BUILDX_CONFIG".to_owned(),
+            directory.join("buildx").display().to_string(),
+        ));
+    }
     let docker = Docker::find(environment, directory.to_owned()).await;
     let docker = docker.map_err(io::Error::other)?;
     let mut job = Job {

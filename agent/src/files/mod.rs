@@ -7,8 +7,10 @@
 //! | a directory in memory ([`plain_files`]) | plain | while the container runs that has them as files |
 //!
 //! A file of a relative path to which the container may write is also on the disk, like all that a container writes.
+//! So is a secret in a variable, because the runtime saves the variables of a container.
 
 mod template;
+mod variables;
 mod vault;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use swarmlet_core::model::{
-    ContainerSpec, Delivered, FileId, FileKind, FileReference, Task, TaskId,
+    ContainerSpec, Delivered, FileId, FileKind, FileReference, Task, TaskId, secrets_in,
 };
 
 use crate::runtime::plain_files::{self, PlainFile};
@@ -97,6 +99,42 @@ impl Files {
             })
         };
         stored.iter().zip(are_templates).map(plain).collect()
+    }
+
+    /// Inserts secrets into the variables of a task. The result is only for the runtime, and must not be saved.
+    ///
+    /// # Errors
+    /// As [`of`](Self::of).
+    pub(crate) fn fill_variables(
+        &self,
+        scope: &Scope,
+        task: &mut Task,
+    ) -> Result<(), RuntimeError> {
+        let has_secret = |entry: &String| secrets_in(entry).next().is_some();
+        for (position, part) in task.clone().parts().enumerate() {
+            let Some(container) = part
+                .spec
+                .container()
+                .filter(|it| it.env.iter().any(has_secret))
+            else {
+                continue;
+            };
+            let files = self.of(scope, &part)?;
+            let content = |target: &str| {
+                files
+                    .iter()
+                    .find(|it| it.target == target)
+                    .map(|it| &it.content)
+            };
+            for entry in task.spec.containers[position]
+                .env
+                .iter_mut()
+                .filter(|it| has_secret(it))
+            {
+                *entry = variables::fill(entry, container, content)?;
+            }
+        }
+        Ok(())
     }
 
     fn delivered(&self, kind: FileKind, file: &FileReference) -> Result<&Delivered, RuntimeError> {

@@ -40,7 +40,11 @@ pub(super) fn fill(
                 filled.extend(value(name, scope, task).as_bytes())
             }
             FilePart::Variable(name) => {
-                filled.extend(expand(variable(task, &name), scope, task)?.as_bytes())
+                let content = |target: &str| find(files, FileKind::Secret, target);
+                if let Some(container) = task.spec.container() {
+                    let value = super::variables::fill(variable(task, &name), container, content)?;
+                    filled.extend(expand(&value, scope, task)?.as_bytes());
+                }
             }
             FilePart::Secret(target) => filled.extend(&other(FileKind::Secret, &target)?.0),
             FilePart::Config(target) => filled.extend(&other(FileKind::Config, &target)?.0),

@@ -12,6 +12,7 @@ pub(crate) mod uplink;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, ready};
@@ -58,6 +59,8 @@ pub struct NodeNetworks {
     /// This node's tasks that have a place in networks and may have a container. For them, this is more recent than the
     /// table.
     pub own: BTreeMap<TaskId, OwnTask>,
+    /// The directory with the credentials of IAM roles, if one of these tasks has a role.
+    pub credentials: Option<PathBuf>,
 }
 
 /// A task of this node.
@@ -69,6 +72,8 @@ pub struct OwnTask {
     pub listening: Vec<u16>,
     /// Whether its container runs and is healthy.
     pub serving: bool,
+    /// Whether one of its containers has an IAM role.
+    pub has_role: bool,
     /// The name servers for names that are not services; empty for those of the host.
     pub name_servers: Vec<IpAddr>,
 }

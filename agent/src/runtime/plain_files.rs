@@ -135,7 +135,7 @@ fn write_below(
 
 /// Creates the node's directory. Everyone may create files in `/dev/shm`, so an existing directory must be the node's
 /// own.
-fn own(directory: &Path) -> io::Result<()> {
+pub(crate) fn own(directory: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             if !is_own(directory) {

@@ -114,12 +114,17 @@ pub(crate) async fn ensure(scope: &Scope, engine: Option<&Path>) -> io::Result<(
             .transpose()?
             .map(|engine| engine.gid()),
     )?;
+    spawn_server("socket-relay", &directory, listener.into())
+}
+
+/// Starts a command of this program that outlives the daemon, with a listener as its standard input.
+pub(crate) fn spawn_server(command: &str, directory: &Path, listener: OwnedFd) -> io::Result<()> {
     // This path still works after an upgrade has replaced the program's file.
     Command::new("/proc/self/exe")
         .arg0("swarmlet")
-        .arg("socket-relay")
+        .arg(command)
         .current_dir(directory)
-        .stdin(OwnedFd::from(listener))
+        .stdin(listener)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .process_group(0)

@@ -60,6 +60,7 @@ use self::task_state::{Entry, Outcome, Step};
 use crate::alarm::{Alarm, Duty};
 use crate::check::{Checker, Report};
 use crate::connection::Connection;
+use crate::credentials::Credentials;
 use crate::files::Files;
 use crate::network::listening::{Listener, Listening};
 use crate::network::{HostNetwork, OwnTasks};
@@ -85,6 +86,7 @@ pub(crate) struct Worker {
     store: Store,
     /// The secrets and configs of the tasks.
     files: Files,
+    credentials: Option<Arc<Credentials>>,
     ports: Ports,
     commands: mpsc::Receiver<Command>,
     outbox: watch::Sender<Outbox>,
@@ -175,6 +177,7 @@ impl Worker {
             runtime,
             store,
             files: Files::default(),
+            credentials: None,
             ports,
             commands: ends.commands,
             outbox,
@@ -221,6 +224,14 @@ impl Worker {
     /// Continues with the secrets and configs of an earlier worker.
     pub(crate) fn with_files(self, files: Files) -> Self {
         Self { files, ..self }
+    }
+
+    /// Without them, tasks with an IAM role are rejected.
+    pub(crate) fn with_credentials(self, credentials: Option<Arc<Credentials>>) -> Self {
+        Self {
+            credentials,
+            ..self
+        }
     }
 
     /// Runs until `stop` is cancelled. The tasks continue to run.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarmlet_core::model::{Task, TaskId, TaskPort};
+use swarmlet_core::model::{EngineNetwork, RuntimeKind, Task, TaskId, TaskPort};
 use tokio::sync::watch;
 
 use super::task_state::{Outcome, Step};
+use crate::credentials::{Credentials, Way};
 use crate::network::HostNetwork;
 use crate::runtime::plain_files::{self, PlainFile};
 use crate::runtime::{Container, Runtime, RuntimeError, Scope};
@@ -16,7 +17,9 @@ use crate::runtime::{Container, Runtime, RuntimeError, Scope};
 pub(super) struct RunStep {
     pub(super) step: Step,
     pub(super) id: TaskId,
+    /// Its variables contain the values of secrets.
     pub(super) task: Option<Task>,
+    pub(super) credentials: Option<Arc<Credentials>>,
     pub(super) ports: Vec<TaskPort>,
     /// The secrets and configs of the containers that are to start, by the identifiers of the task's parts.
     pub(super) files: BTreeMap<TaskId, Vec<PlainFile>>,
@@ -65,7 +68,7 @@ impl RunStep {
             let Err(reason) = self.network.check(network).await else {
                 continue;
             };
-            if !task.spec.networks.is_empty() {
+            if !task.spec.networks.is_empty() || self.task.as_ref().is_some_and(has_role) {
                 let name = &network.name;
                 return Err(RuntimeError::Rejected(format!("network {name}: {reason}")));
             }
@@ -91,7 +94,38 @@ impl RunStep {
         self.runtime.start(&self.scope, &task, &self.ports).await
     }
 
-    pub(super) async fn run(self) -> Result<Outcome, RuntimeError> {
+    /// Gets the credentials of the task's IAM roles, and tells its containers where they are.
+    async fn add_credentials(&mut self) -> Result<(), RuntimeError> {
+        let (Step::Prepare | Step::Start, Some(task)) =
+            (self.step, self.task.as_mut().filter(|it| has_role(it)))
+        else {
+            return Ok(());
+        };
+        let needs = |what| RuntimeError::Rejected(format!("an IAM role needs {what}"));
+        let way = if self.runtime.kind() == RuntimeKind::Process
+            || task.spec.engine_network() == Some(EngineNetwork::Host)
+        {
+            Way::Loopback
+        } else if task.networks.is_empty() {
+            return Err(needs(
+                "the container network: run `swarmlet doctor` on the node",
+            ));
+        } else if task.networks.iter().all(|network| network.internal) {
+            return Err(needs(
+                "a network that is not internal: add one to the service",
+            ));
+        } else {
+            Way::Relay
+        };
+        let credentials = self
+            .credentials
+            .as_ref()
+            .ok_or_else(|| needs("a directory in memory: mount a tmpfs at /run"))?;
+        credentials.provide(task, way).await
+    }
+
+    pub(super) async fn run(mut self) -> Result<Outcome, RuntimeError> {
+        self.add_credentials().await?;
         if let Some(task) = self.task.as_ref().filter(|task| task.spec.has_sidecars()) {
             return self.run_group(task).await;
         }
@@ -118,4 +152,8 @@ impl RunStep {
             }
         }
     }
+}
+
+fn has_role(task: &Task) -> bool {
+    task.spec.aws_roles().next().is_some()
 }

@@ -28,6 +28,10 @@ impl Worker {
         if self.listed && self.complete {
             let entries = &self.entries;
             self.files.hide_others(|id| owner(entries, id).is_some());
+            if let Some(credentials) = &self.credentials {
+                let holders = entries.values().filter(|entry| entry.needs_credentials());
+                credentials.keep(holders.map(|entry| entry.id.clone()).collect());
+            }
         }
         self.rebind(moment);
         // Published before anything is started, because a new container may get the address of one that is gone.
@@ -138,6 +142,12 @@ impl Worker {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
+        let mut task = entry.task.clone();
+        if let (Step::Prepare | Step::Start, Some(task)) = (step, &mut task)
+            && let Err(error) = self.files.fill_variables(&self.scope, task)
+        {
+            return entry.failed(step, &error, moment, now());
+        }
         let (mut ports, mut files) = (Vec::new(), BTreeMap::new());
         match step {
             Step::Prepare => entry.advance(TaskState::Preparing, "preparing", None, now()),
@@ -167,7 +177,8 @@ impl Worker {
         let run_step = RunStep {
             step,
             id: id.clone(),
-            task: entry.task.clone(),
+            task,
+            credentials: self.credentials.clone(),
             ports,
             files,
             grace: entry.grace(),

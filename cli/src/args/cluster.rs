@@ -69,6 +69,12 @@ pub(crate) struct ClusterUpdateArgs {
     /// Number of complete scheduled backups to keep; 7 at first
     #[arg(long, value_name = "N", help_heading = "Scheduled backups")]
     pub(crate) backup_keep: Option<u32>,
+    /// Let the leader add hosts to its Auto Scaling group when tasks lack room; `both` also removes spare hosts
+    #[arg(long, value_name = "MODE", value_parser = ["off", "grow", "both"], help_heading = "Number of hosts")]
+    pub(crate) scale_hosts: Option<String>,
+    /// Time for which a host must be spare before it is removed; 15m at first
+    #[arg(long, value_name = "DURATION", value_parser = crate::values::duration, help_heading = "Number of hosts")]
+    pub(crate) shrink_after: Option<Duration>,
     /// Let EC2 instances with this IAM role join, and become managers
     #[arg(long, value_name = "NAME", help_heading = "IAM roles")]
     pub(crate) manager_role_add: Vec<String>,

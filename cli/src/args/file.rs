@@ -11,8 +11,8 @@ use crate::values::key_value;
 /// Commands on secrets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
-    /// Create a secret from a file or standard input
-    Create(FileCreateArgs),
+    /// Create a secret from a file or standard input, or from AWS
+    Create(SecretCreateArgs),
     /// List secrets
     #[command(visible_alias = "list")]
     Ls(FileLsArgs),
@@ -36,6 +36,19 @@ pub(crate) enum ConfigCommand {
     /// Remove configs that no service uses
     #[command(visible_alias = "remove")]
     Rm(FileRmArgs),
+}
+
+/// `secret create`.
+#[derive(Debug, Args)]
+pub(crate) struct SecretCreateArgs {
+    #[command(flatten)]
+    pub(crate) common: FileCreateArgs,
+    /// Let the leader read the value: a parameter such as /prod/db, /aws/reference/secretsmanager/NAME, or an ARN
+    #[arg(long, value_name = "SOURCE", conflicts_with = "file")]
+    pub(crate) aws: Option<String>,
+    /// With --aws: take this key of the JSON object in the value
+    #[arg(long, value_name = "KEY", requires = "aws", conflicts_with = "file")]
+    pub(crate) key: Option<String>,
 }
 
 /// `secret create` and `config create`.

@@ -120,7 +120,7 @@ pub(crate) struct Global {
         help_heading = "Global options"
     )]
     pub(crate) socket: PathBuf,
-    /// Host of the cluster, reached with ssh: ssh://[USER@]HOST[:PORT]; repeat it to name alternatives
+    /// Host of the cluster, as ssh://[USER@]HOST[:PORT], or a cluster on AWS, as aws://NAME; repeat it to name alternatives
     ///
     /// Comes before the command. Without it, commands use `SWARMLET_HOST`, or the hosts that
     /// `swarmlet up` or `swarmlet context use` has saved, or this machine.

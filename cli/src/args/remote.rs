@@ -48,7 +48,7 @@ pub(crate) enum ContextCommand {
 /// `swarmlet context use`.
 #[derive(Debug, Args)]
 pub(crate) struct ContextUseArgs {
-    /// Managers of a cluster, tried in this order
+    /// Managers of a cluster, tried in this order; or aws://NAME
     #[arg(required = true, value_name = "ssh://[USER@]HOST[:PORT]")]
     pub(crate) hosts: Vec<SshHost>,
 }

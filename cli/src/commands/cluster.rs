@@ -51,10 +51,23 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         add_manager_roles: args.manager_role_add,
         add_worker_roles: args.worker_role_add,
         remove_roles: args.role_rm,
+        scale_hosts: args.scale_hosts,
+        shrink_after_ns: args
+            .shrink_after
+            .map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX)),
         address_pool: args.default_addr_pool.map(|pool| pool.to_string()),
     };
     if request != v1::UpdateClusterRequest::default() {
-        call(client.control().update_cluster(request)).await?;
+        let scales = request.scale_hosts.is_some() || request.shrink_after_ns.is_some();
+        let answer = call(client.control().update_cluster(request)).await?;
+        if scales {
+            anyhow::ensure!(
+                !answer.scaling.is_empty(),
+                "the leader runs an earlier version, which cannot scale hosts: upgrade all nodes, and repeat the command"
+            );
+            eprintln!("{}", answer.scaling);
+        }
+        super::warn(&answer.warnings);
         print("Cluster updated.\n")?;
     }
     if let Some(url) = &args.notify {

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -14,7 +14,7 @@ use super::up::facts::Facts;
 use crate::args::Format;
 use crate::output::counted;
 use crate::output::finding::{Finding, Level, report};
-use crate::remote::{Failure, Session, SshHost};
+use crate::remote::{Failure, Session, SshHost, managers};
 
 /// Time for the login and all checks of a host. Each check has a deadline of a few seconds.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -32,7 +32,10 @@ pub(crate) async fn run(hosts: &[SshHost], format: Format) -> Result<ExitCode> {
             "there are no hosts to check: name them with --host, or save them with `swarmlet context use`"
         );
     }
-    let checks = distinct(hosts).into_iter().map(|host| async move {
+    let hosts = managers(hosts)
+        .await
+        .map_err(|(host, failure)| anyhow!("cannot find the managers of {host}: {failure}"))?;
+    let checks = distinct(&hosts).into_iter().map(|host| async move {
         let findings = check(host).await.unwrap_or_else(|failure| {
             vec![Finding::problem("host", failure.reason, failure.remedy)]
         });

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use swarmlet_core::model::{Content, FileKind, FileSpec};
+use swarmlet_core::model::{AwsSecret, Content, FileKind, FileSpec};
 use swarmlet_proto::clock::now;
 use swarmlet_proto::v1;
 
@@ -23,7 +23,15 @@ use crate::output::{InspectedFile, Style, file_rows, list, print};
 pub(crate) async fn secret(command: SecretCommand, client: &Client) -> Result<()> {
     let kind = FileKind::Secret;
     match command {
-        SecretCommand::Create(args) => create(kind, args, client).await,
+        SecretCommand::Create(mut args) => {
+            let Some(source) = args.aws else {
+                return create(kind, args.common, client).await;
+            };
+            let labels = &mut args.common.label;
+            labels.push((AwsSecret::SOURCE.to_owned(), source));
+            labels.extend(args.key.map(|key| (AwsSecret::KEY.to_owned(), key)));
+            store(kind, args.common, Vec::new(), client).await
+        }
         SecretCommand::Ls(args) => ls(kind, &args, client).await,
         SecretCommand::Inspect(args) => inspect(kind, &args, client).await,
         SecretCommand::Rm(args) => rm(kind, &args, client).await,
@@ -45,8 +53,18 @@ pub(crate) async fn config(command: ConfigCommand, client: &Client) -> Result<()
 }
 
 async fn create(kind: FileKind, args: FileCreateArgs, client: &Client) -> Result<()> {
+    let content = content(kind, args.file.as_deref())?;
+    store(kind, args, content, client).await
+}
+
+async fn store(
+    kind: FileKind,
+    args: FileCreateArgs,
+    content: Vec<u8>,
+    client: &Client,
+) -> Result<()> {
     let spec = FileSpec {
-        content: Content(content(kind, args.file.as_deref())?),
+        content: Content(content),
         is_template: args.template_driver.is_some(),
         name: args.name,
         labels: args.label.into_iter().collect(),

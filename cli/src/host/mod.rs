@@ -74,6 +74,9 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
             one_thread()?.block_on(whoami::serve(args.port, args.finish_within))?
         }
         HostCommand::SocketRelay => one_thread()?.block_on(socket_relay::run())?,
+        HostCommand::CredentialServer => {
+            one_thread()?.block_on(swarmlet_network::credentials::serve_loopback())?
+        }
         HostCommand::Shim(args) => return Ok(shim::main(args.args)),
     }
     Ok(ExitCode::SUCCESS)

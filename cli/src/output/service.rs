@@ -306,6 +306,10 @@ fn container(container: &ContainerSpec) -> Vec<(&'static str, String)> {
         (" Args:", container.args.join(" ")),
         (" Env:", container.env.join(" ")),
         (
+            " AWS role:",
+            container.settings.aws_role.clone().unwrap_or_default(),
+        ),
+        (
             " Check:",
             container.check.as_ref().map(check_line).unwrap_or_default(),
         ),

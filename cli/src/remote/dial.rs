@@ -34,6 +34,9 @@ const HEAD_START: Duration = Duration::from_secs(2);
 /// Time for a host to connect, log in and answer.
 const ANSWER: Duration = Duration::from_secs(20);
 
+/// Both times are so much longer through AWS, where two calls and a tunnel come first.
+const THROUGH_AWS: u32 = 3;
+
 /// Maximum length of the text that login scripts print before the greeting.
 const NOISE: u64 = 64 << 10;
 
@@ -78,8 +81,24 @@ pub(super) async fn channel(hosts: &[SshHost]) -> Result<Channel, NoHost> {
     Ok(Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector))
 }
 
-/// Tries the hosts in turn. Each one has a head start before the next.
 async fn connect(hosts: &[SshHost]) -> Result<Stream, NoHost> {
+    let found = super::managers(hosts).await.map_err(|failure| NoHost {
+        failures: vec![failure],
+    })?;
+    first_to_answer(&found).await.map_err(|mut none| {
+        // A missing permission or plugin is one error, for all managers of a cluster.
+        if let ([cluster], [(_, first), others @ ..]) = (hosts, &none.failures[..])
+            && others.iter().all(|(_, other)| other == first)
+        {
+            none.failures = vec![(cluster.clone(), first.clone())];
+        }
+        none
+    })
+}
+
+/// Tries the hosts in turn. Each one has a head start before the next.
+async fn first_to_answer(hosts: &[SshHost]) -> Result<Stream, NoHost> {
+    let head_start = HEAD_START * hosts.iter().map(slowness).max().unwrap_or(1);
     let is_only = hosts.len() == 1;
     let mut waiting = hosts.iter();
     let mut trying = FuturesUnordered::new();
@@ -99,7 +118,7 @@ async fn connect(hosts: &[SshHost]) -> Result<Stream, NoHost> {
                     return Err(NoHost { failures });
                 }
             },
-            () = sleep(HEAD_START), if has_next => {}
+            () = sleep(head_start), if has_next => {}
         }
     }
 }
@@ -107,11 +126,12 @@ async fn connect(hosts: &[SshHost]) -> Result<Stream, NoHost> {
 /// Connects to the daemon of a host. If there are alternatives, it must be a manager.
 async fn dial(host: &SshHost, is_only: bool) -> Result<Stream, Failure> {
     let mut running = Running::start(host, DIAL, &[])?;
-    let _wait = Wait::at_most(ANSWER, format!("an answer of {host}"));
-    let greeting = timeout(ANSWER, greeting(&mut running)).await;
+    let limit = ANSWER * slowness(host);
+    let _wait = Wait::at_most(limit, format!("an answer of {host}"));
+    let greeting = timeout(limit, greeting(&mut running)).await;
     let greeting = greeting.unwrap_or_else(|_| {
         Err(Failure::new(
-            format!("no answer within {} s", ANSWER.as_secs()),
+            format!("no answer within {} s", limit.as_secs()),
             format!("check whether `{}` works", host.login()),
         ))
     })?;
@@ -121,6 +141,14 @@ async fn dial(host: &SshHost, is_only: bool) -> Result<Stream, Failure> {
             warn_of_skew(&greeting);
             Ok(running.into_stream())
         }
+    }
+}
+
+fn slowness(host: &SshHost) -> u32 {
+    if host.cluster.is_some() {
+        THROUGH_AWS
+    } else {
+        1
     }
 }
 

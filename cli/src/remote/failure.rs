@@ -33,6 +33,13 @@ const SSH_FAILED: i32 = 255;
 
 /// Explains the end of a command. `said` is what `ssh` and the command wrote to standard error.
 pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure {
+    if let Some(failure) = host
+        .cluster
+        .as_ref()
+        .and_then(|cluster| super::aws::explain(cluster, said))
+    {
+        return failure;
+    }
     let has = |text: &str| said.contains(text);
     let lines = said.lines().map(str::trim);
     let last = lines.rev().find(|line| !line.is_empty());
@@ -63,7 +70,11 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
                  unlocks it)"
             ),
         )
-    } else if has("sudo") && (has("password is required") || has("terminal is required")) {
+    } else if has("sudo")
+        && (has("password is required")
+            || has("terminal is required")
+            || has("authentication is required"))
+    {
         (
             "sudo asks for a password",
             "allow sudo without a password for this user (NOPASSWD in /etc/sudoers.d), or connect as \
@@ -83,7 +94,10 @@ pub(super) fn explain(host: &SshHost, code: Option<i32>, said: &str) -> Failure 
     } else if has("Cannot connect to the swarmlet daemon") {
         (
             "the swarmlet daemon does not run",
-            format!("start it (`{login} sudo systemctl start swarmlet`)"),
+            match host.cluster {
+                Some(_) => format!("run `sudo systemctl start swarmlet` there (`{login}`)"),
+                None => format!("start it (`{login} sudo systemctl start swarmlet`)"),
+            },
         )
     } else if code == Some(SSH_FAILED) || code.is_none() {
         (
@@ -137,6 +151,11 @@ mod tests {
             "sudo: unable to resolve host h: Name or service not known\nsudo: a password is required\n",
             "sudo asks for a password: allow sudo without a password for this user (NOPASSWD in \
              /etc/sudoers.d), or connect as root",
+        );
+        check(
+            1,
+            "sudo-rs: interactive authentication is required\n",
+            "sudo asks for a password: allow sudo without a password for this user (NOPASSWD in /etc/sudoers.d), or connect as root",
         );
         check(
             127,

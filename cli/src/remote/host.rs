@@ -14,16 +14,49 @@ pub(crate) struct SshHost {
     pub(super) name: String,
     /// `None`: the port of the SSH configuration.
     pub(super) port: Option<u16>,
+    /// The cluster of an `aws://` address. `name` is then an instance, or empty for any manager.
+    pub(super) cluster: Option<String>,
 }
 
 impl SshHost {
     /// `ssh://USER@HOST:PORT`, as `--host` and `SWARMLET_HOST` take it.
     pub(crate) fn url(&self) -> String {
-        format!("ssh://{self}")
+        match self.cluster {
+            Some(_) => self.to_string(),
+            None => format!("ssh://{self}"),
+        }
+    }
+
+    /// Reads `[USER@]CLUSTER[/INSTANCE]`.
+    fn on_aws(text: &str) -> Result<Self, String> {
+        let (user, rest) = text
+            .split_once('@')
+            .map_or((None, text), |(user, rest)| (Some(user), rest));
+        let (cluster, name) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_word = |word: &str| {
+            !word.is_empty()
+                && !word.starts_with('-')
+                && word
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+        };
+        if !is_word(cluster) || !user.is_none_or(is_word) || !(name.is_empty() || is_instance(name))
+        {
+            return Err("expected aws://[USER@]CLUSTER[/INSTANCE], such as aws://prod".to_owned());
+        }
+        Ok(Self {
+            user: user.map(str::to_owned),
+            name: name.to_owned(),
+            port: None,
+            cluster: Some(cluster.to_owned()),
+        })
     }
 
     /// The command that logs in to the host.
     pub(crate) fn login(&self) -> String {
+        if self.cluster.is_some() {
+            return format!("aws ssm start-session --target {}", self.name);
+        }
         let port = self.port.map(|port| format!("-p {port} "));
         let host = Self {
             port: None,
@@ -35,8 +68,15 @@ impl SshHost {
 
 impl fmt::Display for SshHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.cluster.is_some() {
+            f.write_str("aws://")?;
+        }
         if let Some(user) = &self.user {
             write!(f, "{user}@")?;
+        }
+        if let Some(cluster) = &self.cluster {
+            let slash = if self.name.is_empty() { "" } else { "/" };
+            return write!(f, "{cluster}{slash}{}", self.name);
         }
         match self.port {
             Some(port) if self.name.contains(':') => write!(f, "[{}]:{port}", self.name),
@@ -52,7 +92,8 @@ impl FromStr for SshHost {
     fn from_str(text: &str) -> Result<Self, String> {
         let rest = match text.split_once("://") {
             Some(("ssh", rest)) => rest.strip_suffix('/').unwrap_or(rest),
-            Some(_) => return Err("only ssh:// is supported: ssh://[USER@]HOST[:PORT]".to_owned()),
+            Some(("aws", rest)) => return Self::on_aws(rest),
+            Some(_) => return Err("expected ssh://[USER@]HOST[:PORT] or aws://CLUSTER".to_owned()),
             None => text,
         };
         let (user, place) = match rest.rsplit_once('@') {
@@ -75,8 +116,14 @@ impl FromStr for SshHost {
             user: user.map(str::to_owned),
             name: name.to_owned(),
             port,
+            cluster: None,
         })
     }
+}
+
+pub(super) fn is_instance(name: &str) -> bool {
+    name.strip_prefix("i-")
+        .is_some_and(|id| !id.is_empty() && id.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
 /// Separates `HOST:PORT`. An IPv6 address with a port is in brackets.
@@ -148,7 +195,7 @@ mod tests {
             ("h:x", "invalid port: expected 1 to 65535"),
             (
                 "tcp://h",
-                "only ssh:// is supported: ssh://[USER@]HOST[:PORT]",
+                "expected ssh://[USER@]HOST[:PORT] or aws://CLUSTER",
             ),
         ] {
             assert_eq!(text.parse::<SshHost>(), Err(expected.to_owned()));

@@ -11,8 +11,8 @@ export LC_ALL=C PATH
 own=/usr/local/bin/swarmlet
 # Commands are for the daemon of this host, even if its root user has saved another cluster.
 unset SWARMLET_HOST
-SWARMLET_SOCKET=$(sed -n "s/^SWARMLET_SOCKET=//p" /etc/swarmlet/swarmlet.env 2>/dev/null | tail -n 1)
-SWARMLET_SOCKET=${SWARMLET_SOCKET:-/run/swarmlet/swarmlet.sock}
+socket=$(sed -n "s/^SWARMLET_SOCKET=//p" /etc/swarmlet/swarmlet.env 2>/dev/null | tail -n 1)
+SWARMLET_SOCKET=${socket:-${SWARMLET_SOCKET:-/run/swarmlet/swarmlet.sock}}
 export SWARMLET_SOCKET
 program=$(command -v swarmlet) || program=
 copy=
@@ -61,8 +61,9 @@ engine() {
     command -v dockerd >/dev/null || case $(distribution) in
     amzn*) unlocked dnf install --assumeyes docker ;;
     *)
-        unlocked apt-get --yes --quiet update &&
-            unlocked apt-get --yes --quiet -o DPkg::Options::=--force-confold install docker.io
+        unlocked apt-get --yes --quiet update || return
+        buildx=$(apt-cache pkgnames docker-buildx | grep -x docker-buildx) || buildx=
+        unlocked apt-get --yes --quiet -o DPkg::Options::=--force-confold install docker.io ${buildx:+"$buildx"}
         ;;
     esac || return
     [ ! -d /run/systemd/system ] || systemctl --quiet enable --now docker

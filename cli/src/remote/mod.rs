@@ -7,13 +7,15 @@
 //! Start reading at [`Target::connect`]. [`session`] is for `swarmlet up` and `swarmlet down`, which need no daemon
 //! on the host.
 //!
-//! The user's configuration, keys and jump hosts apply. swarmlet opens no port for this and stores no key.
+//! The user's configuration, keys and jump hosts apply. swarmlet opens no port for this and stores no key. With
+//! [`aws`], the hosts need no open port at all.
 //!
 //! `dial-stdio` prints one line with its node's role and version, and then copies bytes. The line separates the
 //! daemon's data from what login scripts print. All requests of a command share one `ssh` process. If the connection
 //! breaks, the next request connects again. Several hosts are tried in turn, each 2 s after the one before; the first
 //! manager that responds is used.
 
+mod aws;
 mod dial;
 mod failure;
 mod greeting;
@@ -23,6 +25,7 @@ mod session;
 mod ssh;
 mod target;
 
+pub(crate) use aws::managers;
 pub(crate) use failure::Failure;
 pub(crate) use greeting::Greeting;
 pub(crate) use host::SshHost;

@@ -11,8 +11,8 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::SshHost;
 use super::failure::{Failure, explain};
+use super::{SshHost, aws};
 
 /// Options of every call.
 ///
@@ -49,6 +49,8 @@ pub(super) struct Running {
     pub(super) stdout: BufReader<ChildStdout>,
     messages: Arc<Messages>,
     reader: JoinHandle<()>,
+    /// The key for an instance on AWS.
+    _key: Option<tempfile::TempDir>,
 }
 
 /// What `ssh` and the script write to standard error.
@@ -64,11 +66,22 @@ impl Running {
     /// read these.
     pub(super) fn start(host: &SshHost, script: &str, args: &[&str]) -> Result<Self, Failure> {
         let mut command = Command::new("ssh");
+        if host.name.is_empty() {
+            return Err(Failure::new(
+                "its Auto Scaling group installs and removes the hosts",
+                "change the group instead (docs/aws.md)",
+            ));
+        }
+        let key = host
+            .cluster
+            .as_ref()
+            .map(|_| aws::prepare(command.as_std_mut()))
+            .transpose()?;
         command.args(OPTIONS);
         if let Some(port) = host.port {
             command.args(["-p", &port.to_string()]);
         }
-        if let Some(user) = &host.user {
+        if let Some(user) = host.user.as_deref().or(key.as_ref().map(|_| aws::USER)) {
             command.args(["-l", user]);
         }
         let words = [&["sh", "-c", script, "swarmlet"], args].concat();
@@ -95,6 +108,7 @@ impl Running {
         };
         Ok(Self {
             host: host.clone(),
+            _key: key,
             child,
             stdin,
             stdout: BufReader::new(stdout),

@@ -172,7 +172,7 @@ mod tests {
         let error = choose(&target, "tcp://h", || Ok(None)).unwrap_err();
         assert_eq!(
             format!("{error:#}"),
-            "invalid SWARMLET_HOST: 'tcp://h': only ssh:// is supported: ssh://[USER@]HOST[:PORT]"
+            "invalid SWARMLET_HOST: 'tcp://h': expected ssh://[USER@]HOST[:PORT] or aws://CLUSTER"
         );
     }
 }

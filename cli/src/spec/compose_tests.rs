@@ -102,6 +102,7 @@ fn every_plain_setting_is_the_same_as_a_flag_and_as_a_key() {
         let value = match (flag.as_str(), setting.row.kind) {
             ("stop-signal", _) => "SIGINT",
             ("update-max-percent" | "rollback-max-percent", _) => "200",
+            ("aws-role", _) => "arn:aws:iam::123456789012:role/web",
             ("workdir", _) => "/srv",
             (_, Kind::Switch) => "true",
             (_, Kind::Count | Kind::Signed) => "100",

@@ -222,3 +222,68 @@ configs: {CONFIG: {content: x}}
         }
     });
 }
+
+#[test]
+fn a_variable_gets_a_value_that_no_command_shows() {
+    let cluster = Cluster::with_workers(1);
+    let outside = tempfile::tempdir().unwrap();
+    let value = outside.path().join("value");
+    fs::write(&value, format!("{CANARY}{{{{\n")).unwrap();
+    cluster.ok(0, &["secret", "create", "key", value.to_str().unwrap()]);
+    cluster.ok(
+        0,
+        &[
+            "service",
+            "create",
+            "--name=s",
+            "--secret=key",
+            r#"--env=A={{.Task.Slot}}:{{secret "key"}}!"#,
+            "--constraint=node.hostname==host2",
+            "--update-monitor=1s",
+            "/bin/sleep",
+            "1000",
+        ],
+    );
+    assert_eq!(
+        cluster.ok(0, &["exec", "s", "printenv", "A"]).stdout,
+        format!("1:{CANARY}{{{{!\n")
+    );
+    for line in [
+        "service inspect s",
+        "service ps --no-trunc --format=json s",
+        "events",
+    ] {
+        check(
+            line,
+            cluster
+                .ok(0, &Vec::from_iter(line.split(' ')))
+                .stdout
+                .as_bytes(),
+        );
+    }
+    assert!(check_files(&cluster.data(0)) > 0);
+    for (line, expected) in [
+        (
+            "service update --secret-rm key s",
+            "variable A uses secret key",
+        ),
+        (
+            "secret create --aws /prod/db db",
+            "needs managers that are EC2 instances",
+        ),
+        (
+            "service update --aws-role arn:aws:iam::123456789012:role/a s",
+            "needs managers that are EC2 instances",
+        ),
+        (
+            "cluster update --scale-hosts grow",
+            "needs a cluster that `join --aws` has created",
+        ),
+    ] {
+        let output = cluster.run(0, &Vec::from_iter(line.split(' ')));
+        assert!(
+            output.code == Some(1) && output.stderr.contains(expected),
+            "{output:?}"
+        );
+    }
+}

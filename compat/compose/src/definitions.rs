@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use swarmlet_core::model::{FileSpec, Forward, NAMESPACE_LABEL, NetworkSpec, VolumeDriver};
+use swarmlet_core::model::{
+    AwsSecret, FileSpec, Forward, NAMESPACE_LABEL, NetworkSpec, VolumeDriver,
+};
 
 use crate::item::Item;
 use crate::spelling::advice;
@@ -29,7 +31,16 @@ const NETWORK: [&str; 7] = [
     FORWARD,
 ];
 const VOLUME: [&str; 2] = ["driver_opts", crate::backup::KEY];
-const FILE: [&str; 4] = ["file", "environment", "content", "template_driver"];
+const AWS: &str = "x-aws";
+const AWS_KEY: &str = "x-key";
+const FILE: [&str; 6] = [
+    AWS,
+    AWS_KEY,
+    "file",
+    "environment",
+    "content",
+    "template_driver",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -74,6 +85,8 @@ pub(crate) struct Definition<'a> {
     pub(crate) content: Option<Content<'a>>,
     /// Secrets and configs only.
     pub(crate) is_template: bool,
+    /// Whether the leader reads this secret. A content is then only for builds and for Docker Compose.
+    pub(crate) is_from_aws: bool,
     /// Whether a service mounts this secret or config without a `mode`.
     pub(crate) has_default_mode: Cell<bool>,
     is_used: Cell<bool>,
@@ -195,6 +208,7 @@ impl<'a> Definition<'a> {
             driver: VolumeDriver::default(),
             content: None,
             is_template: false,
+            is_from_aws: false,
             has_default_mode: Cell::new(false),
             is_used: Cell::new(false),
         }
@@ -225,11 +239,17 @@ impl<'a> Definition<'a> {
                 },
             }
         }
+        if matches!(kind, Kind::Secret | Kind::Config) {
+            found.read_aws(kind, &item);
+        }
         if found.external {
             found.name = name.unwrap_or_else(|| item.name.to_owned());
         } else {
             found.name = name.unwrap_or(found.name);
-            if matches!(kind, Kind::Secret | Kind::Config) && found.content.is_none() {
+            if matches!(kind, Kind::Secret | Kind::Config)
+                && found.content.is_none()
+                && !found.is_from_aws
+            {
                 item.error(format!(
                     "{kind} {} has no content: add file: PATH, or external: true",
                     item.name
@@ -247,6 +267,32 @@ impl<'a> Definition<'a> {
         found
     }
 
+    fn read_aws(&mut self, kind: Kind, item: &Item<'a>) {
+        let Some(source) = item.entry(AWS) else {
+            return item
+                .entry(AWS_KEY)
+                .iter()
+                .for_each(|key| key.warn("the key has no effect without x-aws"));
+        };
+        if kind == Kind::Config || self.external {
+            return source.warn(
+                "the key has no effect: only a secret that is not external can come from AWS",
+            );
+        }
+        self.is_from_aws = true;
+        let fields = [
+            (AwsSecret::SOURCE, Some(source)),
+            (AwsSecret::KEY, item.entry(AWS_KEY)),
+        ];
+        self.labels
+            .extend(fields.into_iter().filter_map(|(label, field)| {
+                Some((
+                    label.to_owned(),
+                    field?.text().unwrap_or_default().to_owned(),
+                ))
+            }));
+    }
+
     fn volume(&mut self, field: &Item<'a>) {
         match field.name {
             "driver" => self.driver.name = field.text().unwrap_or_default().to_owned(),
@@ -261,6 +307,7 @@ impl<'a> Definition<'a> {
             "file" => Content::File(field.clone()),
             "environment" => Content::Environment(field.clone()),
             "content" => Content::Inline(field.text().unwrap_or_default()),
+            AWS | AWS_KEY => return,
             "template_driver" => {
                 self.is_template = field.text() == Some(FileSpec::TEMPLATE_DRIVER);
                 if !self.is_template {

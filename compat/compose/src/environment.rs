@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
-use swarmlet_core::model::template;
+use swarmlet_core::model::{escape_braces, variable};
 
 use crate::dotenv;
 use crate::encoding::{self, INVALID, decode};
@@ -84,12 +84,12 @@ fn warn_about_number(entry: &Item<'_>) {
 }
 
 /// Escapes the braces of a text for other templates, such as `{{json .}}`: Compose keeps them. Docker Swarm's own
-/// placeholders, such as `{{.Task.Slot}}`, stay as they are.
+/// placeholders, such as `{{.Task.Slot}}`, stay as they are, and so do secrets.
 fn literal(value: String) -> String {
-    if template(&value).is_ok() {
+    if variable(&value).is_ok() {
         return value;
     }
-    value.replace("{{", r#"{{"{{"}}"#)
+    escape_braces(&value)
 }
 
 /// Reads `PATH` or `{path: PATH, required: false}`: the path as written, and the content. As in Compose, a file that

@@ -23,7 +23,11 @@ pub(crate) fn stored(
     project: &Project<'_>,
 ) -> Option<FileSpec> {
     definition.item.spend(0, 0)?;
-    let content = match definition.content.as_ref()? {
+    let source = match definition.is_from_aws {
+        true => &Source::Inline(""),
+        false => definition.content.as_ref()?,
+    };
+    let content = match source {
         Source::Inline(text) => text.as_bytes().to_vec(),
         Source::File(item) => {
             let path = project.client_path(item.text()?, item)?;

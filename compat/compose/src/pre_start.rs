@@ -49,7 +49,8 @@ fn step(item: &Item<'_>, image: &str, project: &Project<'_>) -> OneOffCommand {
             "per_replica" if field.flag() == Some(true) => field.error(
                 "per_replica is not supported: run the command in the container's entrypoint",
             ),
-            "env_file" | "environment" | "per_replica" => {}
+            "x-aws-role" => field.warn("the key has no effect: a step has the role of its service; use a job for another role"),
+"env_file" | "environment" | "per_replica" => {}
             _ => field.unknown(&KEYS),
         }
     }

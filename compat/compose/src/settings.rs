@@ -15,6 +15,13 @@ pub(crate) fn read(service: &Item<'_>, spec: &mut ServiceSpec) {
         let Some(field) = service.find(&setting.compose_key()) else {
             continue;
         };
+        // Docker's former integration with ECS had a policy under this key.
+        if field.name == "x-aws-role" && field.is_map() {
+            field.warn(
+                "a policy has no effect here: create a role with it, and give the role's ARN",
+            );
+            continue;
+        }
         let Some(value) = field.parsed(|text| values::setting(setting.row, text)) else {
             continue;
         };

@@ -282,7 +282,11 @@ impl<'a> Reader<'a> {
                 Value::Scalar { text, plain } => (text, plain),
                 Value::Null => (String::new(), false),
                 Value::List(_) | Value::Map(_) => {
-                    return Err(Stopped(key.at, "a key must be a text".to_owned()));
+                    return Err(Stopped(
+                        key.at,
+                        "a key must be a text: put a value that begins with {{ in single quotes"
+                            .to_owned(),
+                    ));
                 }
             };
             if text.len() > MAX_KEY_BYTES {

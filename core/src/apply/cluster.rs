@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection};
 use crate::changed::Changed;
-use crate::model::{Cluster, ClusterSpec, JoinSecret, Leader, Node, Role, Version};
+use crate::model::{Cluster, ClusterSpec, HostScaling, JoinSecret, Leader, Node, Role, Version};
 use crate::state::State;
 
 pub(super) fn init(state: &mut State, change: Change, cluster: &Cluster, node: &Node) -> Outcome {
@@ -41,6 +41,21 @@ pub(super) fn update(
         return Ok(Vec::new());
     }
     cluster.spec = spec.clone();
+    cluster.version = change.index;
+    Ok(vec![Changed::Cluster])
+}
+
+pub(super) fn scale_hosts(
+    state: &mut State,
+    change: Change,
+    expected: Version,
+    scaling: Option<&HostScaling>,
+) -> Outcome {
+    let cluster = cluster(state)?;
+    if cluster.version != expected {
+        return Err(Rejection::OutOfSequence);
+    }
+    cluster.host_scaling = scaling.cloned();
     cluster.version = change.index;
     Ok(vec![Changed::Cluster])
 }

@@ -96,6 +96,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             cluster::rotate_secret(state, change, *role, secret)
         }
         Command::ShowBackupKey => restore::show_key(state, change),
+        Command::ScaleHosts { expected, scaling } => {
+            cluster::scale_hosts(state, change, *expected, scaling.as_ref())
+        }
         Command::ReplaceBackupKey(key) => restore::replace_key(state, change, key),
         Command::Restore(restoration) => restore::restore(state, change, restoration),
         Command::NoteBackup(note) => Ok(volume::note_backup(state, change, note)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::cidr::Cidr;
+use super::host_scaling::{HostScaling, ScaleHosts};
 use super::id::{ClusterId, NodeId};
 use super::invalid::{InvalidSpec, invalid};
 use super::node::Role;
@@ -53,6 +54,9 @@ pub struct Cluster {
     /// Present after a restore on a new host, until all volumes of the backup set have returned.
     #[serde(skip)]
     pub returning: Option<Returning>,
+    /// Absent until the leader has decided about the number of hosts.
+    #[serde(skip)]
+    pub host_scaling: Option<HostScaling>,
 }
 
 impl Cluster {
@@ -108,6 +112,15 @@ pub struct ClusterSpec {
     /// Present if `join --aws` has created the cluster.
     #[serde(rename = "AWS", skip_serializing_if = "Option::is_none")]
     pub aws: Option<AwsTrust>,
+    /// Absent if the leader leaves the number of hosts alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scale_hosts: Option<ScaleHosts>,
+    /// How long a host must be spare before it leaves, if not for [`SHRINK_AFTER`](Self::SHRINK_AFTER).
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "nanoseconds"
+    )]
+    pub shrink_after: Option<Duration>,
 }
 
 /// Which EC2 instances may join without a token.
@@ -135,6 +148,9 @@ impl ClusterSpec {
     /// The pool of clusters that name none. Docker, Kubernetes and VPCs rarely use this block.
     pub const DEFAULT_ADDRESS_POOL: &str = "10.208.0.0/12";
 
+    /// Load often returns after a lull, and a new host needs minutes.
+    pub const SHRINK_AFTER: Duration = Duration::from_secs(15 * 60);
+
     /// Checks the settings that users can change.
     ///
     /// # Errors
@@ -151,6 +167,17 @@ impl ClusterSpec {
             return invalid(format!(
                 "invalid number of managers {}: expected 1, 3, 5 or 7, or 0 to choose them by hand",
                 self.managers
+            ));
+        }
+        if self.scale_hosts.is_some() && self.aws.is_none() {
+            return invalid(
+                "--scale-hosts needs a cluster that `join --aws` has created: see docs/aws.md"
+                    .to_owned(),
+            );
+        }
+        if let Some(time) = self.shrink_after.filter(|time| time.as_secs() < 30) {
+            return invalid(format!(
+                "--shrink-after {time:?} is too short to measure the hosts: at least 30s"
             ));
         }
         let is_name = |role: &str| {
@@ -179,6 +206,8 @@ impl Default for ClusterSpec {
             task_history_limit: 5,
             managers: 0,
             aws: None,
+            scale_hosts: None,
+            shrink_after: None,
             node_unknown_after: Duration::from_secs(4),
             node_replace_delay: Duration::from_secs(3),
             address_pool: Self::DEFAULT_ADDRESS_POOL

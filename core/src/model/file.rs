@@ -27,8 +27,8 @@
 //!
 //! - No call returns the content of a secret. Only an assignment contains it, for a node with a task that needs it.
 //! - No name, id or digest is derived from a content. Managers compare contents, clients do not.
-//! - No plain content is written to a disk. `directory` in `agent/src/runtime/plain_files.rs` accepts only file systems
-//!   in memory.
+//! - No plain content is written to a disk, unless it is in a [variable](super::variable()). `directory` in
+//!   `agent/src/runtime/plain_files.rs` accepts only file systems in memory.
 //! - `Debug` prints no content, and no error contains any. A daemon or balancer that crashes writes no core dump.
 //! - A file in use cannot be removed.
 //!
@@ -245,6 +245,9 @@ impl FileSpec {
                 self.name,
                 most >> 10
             ));
+        }
+        if let Some(source) = self.unread_source().filter(|_| kind == FileKind::Secret) {
+            return super::AwsSecret::parse(source).map(drop);
         }
         // An empty secret is the result of a command that failed, and not what the user wants.
         if size == 0 && kind == FileKind::Secret {

@@ -5,6 +5,6 @@
 #[error("{0}")]
 pub struct InvalidSpec(pub String);
 
-pub(super) fn invalid(message: String) -> Result<(), InvalidSpec> {
+pub(super) fn invalid<T>(message: String) -> Result<T, InvalidSpec> {
     Err(InvalidSpec(message))
 }

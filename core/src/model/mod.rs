@@ -5,6 +5,8 @@
 //! (`PascalCase`) for `inspect` and `--format json`.
 
 mod autoscale;
+mod aws_role;
+mod aws_secret;
 mod backup_mark;
 mod backup_schedule;
 mod calendar;
@@ -22,6 +24,7 @@ mod file;
 mod file_template;
 mod forward;
 mod gate;
+mod host_scaling;
 mod id;
 mod image;
 mod invalid;
@@ -70,10 +73,13 @@ mod trigger_rules;
 mod update;
 mod update_order;
 mod validate;
+mod variable;
 mod volume;
 mod volume_report;
 
 pub use autoscale::{Autoscale, Scaling};
+pub use aws_role::RoleArn;
+pub use aws_secret::AwsSecret;
 pub use backup_mark::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL};
 pub use backup_schedule::{BackupFailure, BackupSchedule, BackupTime, GoodBackup};
 pub use calendar::Calendar;
@@ -98,6 +104,7 @@ pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
 pub use forward::{Forward, InvalidForward};
 pub use gate::{Gate, Milestone, Prerequisite};
+pub use host_scaling::{HostPhase, HostScaling, ScaleHosts};
 pub use id::{
     ClusterId, DeploymentId, FileId, InvalidId, NetworkId, NodeId, OperationId, ServiceId, TaskId,
 };
@@ -159,6 +166,7 @@ pub use time::{Timestamp, Version};
 pub use tls::PortTls;
 pub use update::{Bounds, UpdateState, UpdateStatus};
 pub use validate::MAX_SPEC_BYTES;
+pub use variable::{VariablePart, escape_braces, secrets_in, variable};
 pub use volume::Volume;
 pub use volume_report::{
     NodeVolumes, ReportedVolume, VolumeCopy, VolumeList, VolumeRemoval, VolumeReport, VolumeStamp,

@@ -58,7 +58,7 @@ pub struct OneOffCommand {
     /// Further variables, which win over those of the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// `user[:group]`.
+    /// `user[:group]`; an empty text for the user of the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The working directory.
@@ -99,7 +99,11 @@ impl OneOffCommand {
         }
         container.env.extend_from_slice(&self.env);
         let settings = &mut container.settings;
-        settings.user = self.user.clone().or(settings.user.take());
+        settings.user = self
+            .user
+            .clone()
+            .or(settings.user.take())
+            .filter(|user| !user.is_empty());
         settings.workdir = self.workdir.clone().or(settings.workdir.take());
         let engine = &mut container.engine.settings;
         engine.privileged = self.privileged.or(engine.privileged);

@@ -10,6 +10,7 @@ use super::mount::{Mount, MountKind};
 use super::resources::Resources;
 use super::signal::signal_number;
 use super::template::{Part, template};
+use super::variable::variable;
 
 /// The maximum length of a host name in Linux.
 pub const MAX_HOSTNAME: usize = 64;
@@ -28,7 +29,7 @@ impl ContainerSpec {
             check_health(health)?;
         }
         for entry in &self.env {
-            parts(entry)?;
+            variable(entry).map_err(|error| InvalidSpec(error.to_string()))?;
         }
         if let Some(hostname) = &self.settings.hostname {
             check_hostname(hostname)?;

@@ -384,6 +384,9 @@ pub struct SidecarStatus {
     pub pid: u32,
     /// Exit code; `None` until the process has ended.
     pub exit_code: Option<i32>,
+    /// Whether its image declares a `VOLUME`.
+    #[serde(skip)]
+    pub has_image_volumes: bool,
 }
 
 /// A port of a running task, with the address at which other nodes reach it.

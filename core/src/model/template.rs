@@ -85,6 +85,11 @@ pub enum InvalidTemplate {
     /// The placeholder has no closing braces.
     #[error("a placeholder in {0:?} is not closed: write {{{{\"{{{{\"}}}} for a literal {{{{")]
     Open(String),
+    /// The function `secret` has a wrong form, or is outside a variable.
+    #[error(
+        "invalid secret in {0:?}: expected {{{{secret \"NAME\"}}}} or {{{{secret \"NAME\" | urlquery}}}}, in a variable"
+    )]
+    Secret(String),
     /// The placeholder does not exist.
     #[error(
         "unknown placeholder {{{{{name}}}}} in {text:?}: expected one of {}, or {{{{\"{{{{\"}}}} \
@@ -138,6 +143,9 @@ pub(super) fn action<'a>(
     }
     let (name, after) = inner.split_once("}}").ok_or_else(open)?;
     let name = name.trim_end();
+    if name.starts_with("secret") {
+        return Err(InvalidTemplate::Secret(text.to_owned()));
+    }
     let known = Placeholder::NAMES.iter().find(|(known, _)| *known == name);
     let (_, placeholder) = known.ok_or_else(|| InvalidTemplate::Unknown {
         name: name.to_owned(),

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod diagnosis;
 pub mod divergence;
+pub mod hosts;
 pub mod leader;
 pub mod liveness;
 pub mod notices;

@@ -53,6 +53,8 @@ pub fn service(
     if before.map(limit) != Some(limit(spec)) {
         cpu_limit(state, limit(spec))?;
     }
+    super::secret_variables::admit(spec)?;
+    crate::aws_roles::admit(state, spec)?;
     crate::guards::admit(state, before, spec)?;
     crate::fall_back::admit(state, before, spec)?;
     crate::volumes::check_drivers(state, before, spec)

@@ -22,9 +22,24 @@
 //! | a manager still runs version 0.1.0 | those of 0.1.0, until the first change after its upgrade |
 //! | a worker still runs version 0.1.0 | it ignores the value, and starts containers as before |
 
-use crate::model::{Service, ServiceSpec, TaskSpec};
+use crate::model::{OneOffCommand, Service, ServiceSpec, TaskSpec};
 use crate::rules::{self, defaults::keep};
 use crate::state::State;
+
+/// Lets steps with their own image run as the user of that image, as in Compose. A service keeps the steps that version 0.2
+/// has run as the service's user, because the owners of its files depend on that.
+pub fn choose_step_users(state: &State, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
+    let inherits = |step: &OneOffCommand| step.image.is_some() && step.user.is_none();
+    // A leader of that version would take the unchanged file for a change of the steps.
+    if !rules::is_in_force(state, rules::GATES)
+        || before.is_some_and(|before| before.pre_start.iter().any(inherits))
+    {
+        return;
+    }
+    for step in spec.pre_start.iter_mut().filter(|step| inherits(step)) {
+        step.user = Some(String::new());
+    }
+}
 
 /// Sets the defaults of a specification that a client asks for. `service` is the service that it changes.
 pub fn choose(state: &State, service: Option<&Service>, spec: &mut ServiceSpec) {
@@ -71,6 +86,34 @@ mod tests {
         choose(&world.state, Some(&stored(world)), &mut asked);
         world.update(1, |spec| *spec = asked.clone());
         stored(world).spec.task.has_compose_defaults()
+    }
+
+    #[test]
+    fn only_a_new_service_runs_a_step_as_the_user_of_its_image() {
+        let mut file = spec("web", 1);
+        file.task.containers[0].settings.user = Some("app".to_owned());
+        file.pre_start = [Some("busybox".to_owned()), None]
+            .map(|image| OneOffCommand {
+                image,
+                ..OneOffCommand::default()
+            })
+            .into();
+        let deployed = |before| {
+            let mut spec = file.clone();
+            choose_step_users(&World::new(1).state, before, &mut spec);
+            spec
+        };
+        let new = deployed(None);
+        assert_eq!(
+            (&deployed(Some(&file)), &deployed(Some(&new))),
+            (&file, &new)
+        );
+        let users = new.pre_start.iter().map(|step| {
+            let mut container = new.task.containers[0].clone();
+            step.apply_to(&mut container);
+            container.settings.user
+        });
+        assert_eq!(Vec::from_iter(users), [None, Some("app".to_owned())]);
     }
 
     #[test]

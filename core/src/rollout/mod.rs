@@ -7,4 +7,5 @@ pub mod difference;
 pub mod edit;
 pub mod plan;
 pub mod release;
+pub mod secret_variables;
 pub mod verdict;

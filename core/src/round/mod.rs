@@ -7,7 +7,7 @@
 //! |---|---|
 //! | those that read only the state and the time | after a change of the state, or at a [deadline](next_deadline) |
 //! | those that read what the leader has [`Heard`], and the verdicts of deployments | in every round: silence causes no event |
-//! | chores: autoscaling, and removing unused images and certificates | once a second |
+//! | chores: scaling tasks and hosts, and removing unused images and certificates | once a second |
 //!
 //! # Deciders outside the round
 //!
@@ -38,7 +38,7 @@ use crate::release::Counted;
 use crate::schema::{self, Asked, Feature};
 use crate::state::State;
 use crate::{
-    certificates, deployment, diagnosis, drain, files, handover, images, leader, liveness,
+    certificates, deployment, diagnosis, drain, files, handover, hosts, images, leader, liveness,
     networks, notices, operations, orchestrator, rebalance, rejoin, release, scheduler, triggers,
 };
 
@@ -66,6 +66,8 @@ pub struct Heard {
     pub counted: Vec<Counted>,
     /// The recent CPU use of tasks. It is read only if [`Rounds::are_chores_due`].
     pub cpu: BTreeMap<TaskId, CpuUse>,
+    /// The Auto Scaling group and the load of hosts. They are read at the same times.
+    pub hosts: hosts::Heard,
 }
 
 /// What one leader remembers from round to round. It contains no decisions, so a new leader needs none of it.
@@ -76,6 +78,7 @@ pub struct Rounds {
     /// [`Heard::leader_for`] of the last round with chores.
     chores_done: Duration,
     autoscaler: Autoscaler,
+    host_scaler: hosts::HostScaler,
 }
 
 /// The last state for which the deciders that read only the state had nothing to do. They read all tasks, so an idle
@@ -101,6 +104,7 @@ impl Rounds {
             settled: None,
             chores_done: Duration::ZERO,
             autoscaler: Autoscaler::default(),
+            host_scaler: hosts::HostScaler::default(),
         }
     }
 
@@ -144,6 +148,13 @@ impl Rounds {
             self.chores_done = leader_for;
             add(&mut all, self.autoscaler.decide(state, &heard.cpu, now));
             add(&mut all, tidy(state, now));
+            add(&mut all, hosts::mark(state));
+            if !all
+                .iter()
+                .any(|it| matches!(it.command, Command::AssignTask { .. }))
+            {
+                add(&mut all, self.host_scaler.decide(state, &heard.hosts, now));
+            }
         }
         if let Some((raft_id, term)) = heard.leadership {
             add(&mut all, leader::record(state, raft_id, term));

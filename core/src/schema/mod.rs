@@ -204,6 +204,7 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     FACTS,
+    SIDECAR_VOLUMES,
     Feature {
         name: "a backup, restore or move of a volume",
         schema: 2,
@@ -215,6 +216,26 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     DEPLOYMENTS,
+    Feature {
+        name: "a secret in a variable",
+        schema: 3,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => spec
+                .variables()
+                .any(|(_, entry)| crate::model::secrets_in(entry).next().is_some()),
+            _ => false,
+        },
+    },
+    Feature {
+        name: "`cluster update --scale-hosts`",
+        schema: 3,
+        is_used: |asked| match asked {
+            Asked::Command(Command::UpdateCluster { spec, .. }) => {
+                spec.scale_hosts.is_some() || spec.shrink_after.is_some()
+            }
+            _ => matches!(asked, Asked::Command(Command::ScaleHosts { .. })),
+        },
+    },
     Feature {
         name: "`--lb-policy cookie`",
         schema: 3,
@@ -309,6 +330,20 @@ const FACTS: Feature = Feature {
     },
 };
 
+/// It is left out in the same way.
+const SIDECAR_VOLUMES: Feature = Feature {
+    name: "reports of the volumes of sidecars",
+    schema: 3,
+    is_used: |asked| match asked {
+        Asked::Command(Command::ReportTask { status, .. }) => status
+            .container
+            .iter()
+            .flat_map(|it| &it.sidecars)
+            .any(|it| it.has_image_volumes),
+        _ => false,
+    },
+};
+
 /// Whether the log may contain closed ports and kills for memory. A manager of an older version would not see them as
 /// a change of the task, and its state would differ.
 #[must_use]
@@ -324,6 +359,10 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
         container.probed = None;
         container.memory_kill = None;
         container.image_volumes.clear();
+    }
+    if !crate::rules::is_in_force(state, SIDECAR_VOLUMES.schema) {
+        let sidecars = status.container.iter_mut().flat_map(|it| &mut it.sidecars);
+        sidecars.for_each(|it| it.has_image_volumes = false);
     }
     status
 }

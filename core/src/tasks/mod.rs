@@ -2,6 +2,7 @@
 
 pub mod assignment;
 pub mod autoscale;
+pub mod aws_roles;
 pub mod check;
 pub mod drain;
 pub mod one_off;

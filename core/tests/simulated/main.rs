@@ -13,6 +13,8 @@ mod disturbed;
 #[cfg(test)]
 mod frozen_rules;
 #[cfg(test)]
+mod hosts;
+#[cfg(test)]
 mod mixed;
 #[cfg(test)]
 mod mounts;

@@ -79,6 +79,7 @@ pub(crate) fn cluster() -> Cluster {
         next_raft_id: 1,
         incarnation: 0,
         removals: 0,
+        host_scaling: None,
         is_backup_key_shown: false,
         backup_key: None,
         returning: None,

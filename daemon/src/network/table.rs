@@ -50,6 +50,7 @@ pub(super) fn wanted(networks: &NodeNetworks) -> Wanted {
     Wanted {
         bridges: bridges.into_values().collect(),
         own,
+        has_credentials: networks.credentials.is_some(),
     }
 }
 
@@ -115,6 +116,7 @@ impl Translator {
             networks: translated,
             published: Vec::new(),
             name_servers: name_servers(networks),
+            credentials: networks.credentials.clone(),
         }
     }
 

@@ -1,10 +1,14 @@
 //! Hosts as EC2 instances, with a fake of AWS.
 
+mod balancer;
 mod deploy;
 mod disaster;
 mod fleet;
+mod hosts;
+mod laptop;
 mod moto;
 mod refresh;
+mod roles;
 mod scaling;
 mod trust;
 mod volumes;

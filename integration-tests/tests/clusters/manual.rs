@@ -79,7 +79,23 @@ const PAGES: &[(&str, Example)] = &[
     ),
     (
         "docs/aws/cli.md",
-        DoesNotRun("needs AWS: `aws::moto` tries the policies that it installs"),
+        DoesNotRun("needs AWS: `make test-template` runs it against moto"),
+    ),
+    (
+        "docs/aws/template.md",
+        DoesNotRun("needs AWS: `make test-template` applies it to moto"),
+    ),
+    (
+        "docs/aws/access.md",
+        DoesNotRun("needs AWS: `aws::laptop` and `aws::deploy` use a fake"),
+    ),
+    (
+        "docs/aws/tasks.md",
+        DoesNotRun("needs AWS: `aws::roles` and `aws::laptop` use a fake"),
+    ),
+    (
+        "docs/aws/scaling.md",
+        DoesNotRun("needs AWS: `aws::hosts` uses a fake"),
     ),
     (
         "docs/jobs.md#scheduled-jobs",

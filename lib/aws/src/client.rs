@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::sync::{LazyLock, Mutex};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, DATE};
@@ -39,6 +39,8 @@ pub struct Client {
     pub(crate) endpoint: Option<String>,
     /// How far the clock of AWS is ahead of this host's.
     ahead_s: AtomicI64,
+    /// The roles that have refused a long session, and when.
+    pub(crate) short_roles: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// A call that is not signed yet.
@@ -125,6 +127,7 @@ impl Client {
             region: OnceCell::new_with(region),
             endpoint,
             ahead_s: AtomicI64::new(0),
+            short_roles: Mutex::default(),
         }
     }
 
@@ -284,6 +287,14 @@ fn refusal(call: &Call, response: &Response<Bytes>) -> AwsError {
     let action = format!("{}:{}", call.service, call.action);
     match code.rsplit('#').next().unwrap_or_default() {
         "AccessDenied" | "AccessDeniedException" | "UnauthorizedOperation" => {
+            // SSM and Secrets Manager pass on the refusals of KMS.
+            let is_of_key = call.action.starts_with("Get")
+                && (message.contains("kms:Decrypt") || message.contains("KMS"));
+            let action = if is_of_key {
+                "kms:Decrypt".to_owned()
+            } else {
+                action
+            };
             AwsError::Denied { action, message }
         }
         code => AwsError::Refused {

@@ -12,7 +12,7 @@ pub enum AwsError {
     Unreachable(#[from] Unreachable),
     #[error("the IAM role lacks the permission {action}: add it to the role's policy ({message})")]
     Denied { action: String, message: String },
-    #[error("{action} failed with {code}: {message}")]
+    #[error("{action} failed with {code}: {message}{}", advice(code))]
     Refused {
         action: String,
         status: u16,
@@ -47,6 +47,24 @@ pub enum AwsError {
         "the SSM parameter {0} leads new hosts to another cluster: if this one is the right one, stop the other one and delete the parameter"
     )]
     OtherCluster(String),
+    /// A role that is named as the principal would lose the trust when it is created anew.
+    #[error(
+        "cannot assume role {role}: check that it exists, and add this statement to its trust policy: \
+     {{\"Effect\": \"Allow\", \"Principal\": {{\"AWS\": \"{account}:root\"}}, \"Action\": \"sts:AssumeRole\", \
+     \"Condition\": {{\"ArnEquals\": {{\"aws:PrincipalArn\": \"{account}:role/{caller}\"}}}}}}. The managers \
+     also need sts:AssumeRole for it, which docs/aws/manager-policy.json allows for the names swarmlet-CLUSTER-task-*"
+    )]
+    Untrusted {
+        role: String,
+        account: String,
+        caller: String,
+    },
+    #[error("{0}")]
+    Secret(String),
+    #[error(
+        "instance {0} is in no Auto Scaling group: start all managers from the group that is to be scaled"
+    )]
+    NoGroup(String),
 }
 
 impl AwsError {
@@ -59,11 +77,12 @@ impl AwsError {
     /// Whether the same call may succeed in a moment.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        const CODES: [&str; 7] = [
+        const CODES: [&str; 8] = [
             "ExpiredToken",
             "ExpiredTokenException",
             "RequestLimitExceeded",
             "ResourceContention",
+            "ScalingActivityInProgress",
             "Throttling",
             "ThrottlingException",
             "TooManyUpdates",
@@ -81,6 +100,16 @@ impl AwsError {
 
     pub(crate) fn malformed(what: &str) -> Self {
         Self::Malformed(what.to_owned())
+    }
+}
+
+fn advice(code: &str) -> &'static str {
+    match code {
+        "RequestLimitExceeded" | "Throttling" | "ThrottlingException" => {
+            " (AWS throttles the account: try again in a minute)"
+        }
+        "ExpiredToken" | "ExpiredTokenException" => " (the credentials have expired: get new ones)",
+        _ => "",
     }
 }
 

@@ -65,6 +65,10 @@ impl Client {
 
     /// The group of an instance, if it is in one.
     pub async fn group(&self, instance: &str) -> Result<Option<Group>> {
+        Ok(self.describe_group(instance).await?.map(|(group, _)| group))
+    }
+
+    pub(crate) async fn describe_group(&self, instance: &str) -> Result<Option<(Group, Xml)>> {
         let values = [("InstanceIds.member.1", instance)];
         let answer = self
             .xml(Call::query(
@@ -84,11 +88,12 @@ impl Client {
                 &values,
             ))
             .await?;
-        Ok(Some(Group {
+        let group = Group {
             name,
             checks_targets: answer.one("HealthCheckType")?.contains("ELB"),
             target_groups: answer.all("TargetGroupARNs/member"),
-        }))
+        };
+        Ok(Some((group, answer)))
     }
 
     /// The names of a group's lifecycle hooks.

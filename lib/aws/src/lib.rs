@@ -5,12 +5,14 @@
 //! - [`Metadata`]: what an instance knows about itself, including its notices
 //! - [`ClusterRecord`] and [`Proof`]: how hosts find and trust each other
 //! - [`Departure`]: how a host leaves its load balancers and its Auto Scaling group
+//! - [`RoleCredentials`], [`Client::secret`] and [`Client::host_group`]: roles and secrets of tasks, the number of hosts
 //! - [`store`]: backups in S3 or in files
 //! - [`ecr`]: passwords for images
 //! - [`deploy`]: updates from CI
 //!
 //! This crate does not know Raft, containers or the command line.
 
+mod capacity;
 mod client;
 mod credentials;
 mod departure;
@@ -23,7 +25,9 @@ mod notices;
 mod proof;
 mod record;
 mod recovery;
+mod roles;
 mod s3;
+mod secrets;
 mod signature;
 pub mod store;
 #[cfg(test)]
@@ -37,3 +41,4 @@ pub use instances::Group;
 pub use metadata::Metadata;
 pub use proof::{Caller, Purpose};
 pub use record::{ClusterName, ClusterRecord, RecordedManager};
+pub use roles::RoleCredentials;

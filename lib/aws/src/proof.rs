@@ -6,7 +6,7 @@ use crate::error::{AwsError, Result};
 use crate::signature::{hex, sha256};
 use crate::xml::Xml;
 
-const STS: (&str, &str) = ("sts", "2011-06-15");
+pub(crate) const STS: (&str, &str) = ("sts", "2011-06-15");
 
 /// What a proof is good for. A stolen proof is useless for any other cluster or key.
 #[derive(Debug, Clone, Copy)]

@@ -3,8 +3,9 @@
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
-use swarmlet_aws_fake::{ACCOUNT, FakeAws, Target};
-use swarmlet_core::model::{Notice, NoticeKind, Timestamp};
+use swarmlet_aws_fake::{ACCOUNT, FakeAws, Role, Target};
+use swarmlet_core::hosts::Order;
+use swarmlet_core::model::{AwsSecret, Notice, NoticeKind, Timestamp};
 use time::macros::datetime;
 
 use super::*;
@@ -422,4 +423,110 @@ async fn the_backup_key_is_a_standard_parameter_unless_a_user_has_made_an_advanc
     aws.account().advanced.insert(name.key_parameter());
     client.store_backup_key(&name, "second").await.unwrap();
     assert_eq!(client.backup_key(&name).await.unwrap().unwrap(), "second");
+}
+
+#[tokio::test]
+async fn a_role_gives_its_longest_session_or_names_the_missing_trust() {
+    let (aws, client, _) = start();
+    let arn = |name: &str| format!("arn:aws:iam::{ACCOUNT}:role/{name}");
+    for (name, max_session_s, minutes, calls) in [
+        ("swarmlet-prod-task-a", 43_200, 359, 2),
+        ("swarmlet-prod-task-b", 3600, 59, 5),
+    ] {
+        aws.account().roles.insert(
+            name.to_owned(),
+            Role {
+                max_session_s,
+                ..Role::default()
+            },
+        );
+        for _ in 0..2 {
+            assert_eq!(
+                client
+                    .assume_role(&arn(name), "web.1")
+                    .await
+                    .unwrap()
+                    .lifetime
+                    .as_secs()
+                    / 60,
+                minutes
+            );
+        }
+        assert_eq!(aws.account().count("sts:AssumeRole"), calls);
+    }
+    aws.account()
+        .roles
+        .insert("outside-the-policy".to_owned(), Role::default());
+    for name in ["outside-the-policy", "swarmlet-prod-task-missing"] {
+        let error = client
+            .assume_role(&arn(name), "web.1")
+            .await
+            .err()
+            .unwrap()
+            .to_string();
+        assert!(
+            error.contains(&format!(r#"{{"aws:PrincipalArn": "{}"}}"#, arn("host"))),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_secret_is_read_whole_or_by_key_and_no_error_shows_it() {
+    let (aws, client, _) = start();
+    aws.account()
+        .parameters
+        .insert("/prod/word".to_owned(), "hunter".to_owned());
+    aws.account().secrets.insert(
+        "prod/db".to_owned(),
+        r#"{"password": "hunter", "port": 5432, "none": ""}"#.to_owned(),
+    );
+    let db = "/aws/reference/secretsmanager/prod/db";
+    let read = async |source, key| client.secret(AwsSecret::parse(source).unwrap(), key).await;
+    assert_eq!(read("/prod/word", None).await.unwrap(), b"hunter");
+    assert_eq!(read(db, Some("password")).await.unwrap(), b"hunter");
+    let far = "arn:aws:secretsmanager:us-east-2:123456789012:secret:prod/db-AbCdEf";
+    assert_eq!(read(far, Some("port")).await.unwrap(), b"5432");
+    assert_eq!(
+        aws.account()
+            .count("us-east-2 secretsmanager:GetSecretValue"),
+        1
+    );
+    aws.account().failures = vec![(400, "ThrottlingException"); 4];
+    for (source, key, expected) in [
+        (db, None, "try again in a minute"),
+        (db, Some("pasword"), "no key"),
+        (db, Some("none"), "is empty"),
+        ("/prod/word", Some("a"), "not a JSON object"),
+        ("/prod/other", None, "no such name in eu-west-1"),
+        ("/test/word", None, "lacks the permission ssm:GetParameter"),
+    ] {
+        let error = read(source, key).await.unwrap_err().to_string();
+        assert!(
+            error.contains(expected) && !error.contains("hunter"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_group_is_read_without_the_hosts_that_leave() {
+    let (aws, client, own) = start();
+    let (_, other) = launch(&aws);
+    aws.account().capacity = [1, 2, 4];
+    let group = client.host_group(&own).await.unwrap();
+    assert!(group.instances.len() == 2 && group.has_hook && !group.is_refreshing);
+    for order in [Order::Grow(4), Order::Terminate(other)] {
+        client.scale(&group, &order).await.unwrap();
+    }
+    aws.account().is_refreshing = true;
+    let group = client.host_group(&own).await.unwrap();
+    assert_eq!(
+        (
+            [group.min, group.desired, group.max],
+            group.instances,
+            group.is_refreshing
+        ),
+        ([1, 3, 4], [own].into(), true)
+    );
 }

@@ -25,14 +25,20 @@ const MAX_LINE_BYTES: u64 = 2000;
 const ANSWER: Duration = Duration::from_secs(60);
 
 /// Flags that the classic builder lacks, with the keys of Compose that lead to them.
-const NEWER_FLAGS: [(&str, &str, Builder); 6] = [
+const NEWER_FLAGS: [(&str, &str, Builder); 5] = [
     ("--secret=", "secrets", Builder::BuildKit),
     ("--ssh=", "ssh", Builder::BuildKit),
     ("--build-context=", "additional_contexts", Builder::Buildx),
-    ("--cache-to=", "cache_to", Builder::Buildx),
     ("--no-cache-filter=", "no_cache_filter", Builder::Buildx),
     ("--allow=", "entitlements or privileged", Builder::Buildx),
 ];
+
+/// An argument for a build that uses images of the engine. Other builders would ask a registry for their names.
+pub const ENGINE_BUILDER: &str = "--builder=default";
+/// The line of output that says that `cache_to` was left out.
+pub const NO_CACHE_EXPORT: &str =
+    "warning: cache_to is ignored, because this builder cannot export a cache";
+const CACHE_TO: &str = "--cache-to=";
 
 /// Why `docker` has not done its work.
 #[derive(Debug, thiserror::Error)]
@@ -196,13 +202,48 @@ impl Docker {
         platform: &str,
         mut show: impl FnMut(&str),
     ) -> Result<String, DockerError> {
+        let mut arguments = job.arguments.clone();
+        if let Some(builder) = arguments.iter_mut().find(|it| *it == ENGINE_BUILDER)
+// The builder of an engine has the name of its context, such as `desktop-linux`.
+&& let Ok(context) = self.ask(&["context", "inspect", "--format={{.Name}}"]).await
+        {
+            *builder = format!("--builder={context}");
+        }
+        if arguments.iter().any(|it| it.starts_with(CACHE_TO)) {
+            // Whether a driver can export depends on the engine's store and the type of the cache. It refuses at once.
+            if self.builder == Builder::Buildx {
+                match self.attempt(job, &arguments, platform, &mut show).await {
+                    Err(DockerError::Build(lines))
+                        if lines.iter().any(|line| refuses_cache(line)) => {}
+                    result => return result,
+                }
+            }
+            show(NO_CACHE_EXPORT);
+            arguments.retain(|it| !it.starts_with(CACHE_TO));
+        }
+        let mut built = self.attempt(job, &arguments, platform, show).await;
+        if let Err(DockerError::Build(lines)) = &mut built
+            && lines.iter().any(|line| line.contains("requires BuildKit"))
+        {
+            lines.push("BuildKit needs Docker's plugin buildx: install the package docker-buildx on the machine that builds".to_owned());
+        }
+        built
+    }
+
+    async fn attempt(
+        &self,
+        job: &Job,
+        arguments: &[String],
+        platform: &str,
+        mut show: impl FnMut(&str),
+    ) -> Result<String, DockerError> {
         let random = ring::rand::generate::<[u8; 8]>(&SystemRandom::new());
         let random = random.map_err(|_| failed("the system random number generator failed"))?;
         let name = format!(
             "swarmlet-build:{:016x}",
             u64::from_le_bytes(random.expose())
         );
-        let mut command = self.build_command(job, platform, &name)?;
+        let mut command = self.build_command(job, arguments, platform, &name)?;
         let (reader, writer) = io::pipe().map_err(failed)?;
         command
             .stdout(writer.try_clone().map_err(failed)?)
@@ -295,9 +336,15 @@ impl Docker {
         }
     }
 
-    fn build_command(&self, job: &Job, platform: &str, name: &str) -> Result<Command, DockerError> {
+    fn build_command(
+        &self,
+        job: &Job,
+        arguments: &[String],
+        platform: &str,
+        name: &str,
+    ) -> Result<Command, DockerError> {
         for (flag, key, builder) in NEWER_FLAGS {
-            if self.builder < builder && job.arguments.iter().any(|one| one.starts_with(flag)) {
+            if self.builder < builder && arguments.iter().any(|one| one.starts_with(flag)) {
                 return Err(DockerError::NeedsBuildx(key));
             }
         }
@@ -308,7 +355,7 @@ impl Docker {
         });
         command
             .args([format!("--platform={platform}"), format!("--tag={name}")])
-            .args(&job.arguments)
+            .args(arguments)
             .envs(job.environment.iter().cloned())
             .envs((self.builder == Builder::BuildKit).then_some(("DOCKER_BUILDKIT", "1")))
             .env("BUILDKIT_PROGRESS", "plain")
@@ -366,6 +413,10 @@ impl<R: Read, F: Fn(u64)> Read for Counted<R, F> {
     }
 }
 
+fn refuses_cache(line: &str) -> bool {
+    line.to_lowercase().contains("cache export") && line.contains("not supported")
+}
+
 /// What a terminal would leave of a line, without colours.
 fn plain(line: &str) -> String {
     let line = line.trim_end().rsplit('\r').next().unwrap_or_default();
@@ -403,6 +454,52 @@ mod tests {
         assert_eq!(plain("\x1b[0m\n"), "");
     }
 
+    #[tokio::test]
+    async fn a_build_gets_the_builder_of_its_engine_and_leaves_out_a_refused_cache() {
+        use std::os::unix::fs::symlink;
+        let directory = tempfile::tempdir().unwrap();
+        symlink(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/src/fake-docker"),
+            directory.path().join("docker"),
+        )
+        .unwrap();
+        let environment = vec![("PATH".to_owned(), directory.path().display().to_string())];
+        let build = async |builder, arguments: &[&str]| {
+            let docker = Docker {
+                environment: environment.clone(),
+                temporary: PathBuf::new(),
+                builder,
+            };
+            let job = Job {
+                arguments: arguments.iter().map(ToString::to_string).collect(),
+                ..Job::default()
+            };
+            let mut lines = Vec::new();
+            docker
+                .build(&job, "linux/amd64", |line| lines.push(line.to_owned()))
+                .await
+                .map(|_| lines)
+        };
+        let lines = build(
+            Builder::Buildx,
+            &[ENGINE_BUILDER, "--cache-to=type=gha", "."],
+        )
+        .await
+        .unwrap();
+        assert!(
+            lines[1] == NO_CACHE_EXPORT && lines[2].ends_with(" --builder=desktop-linux ."),
+            "{lines:?}"
+        );
+        let error = build(Builder::Classic, &["--cache-to=type=gha", "."])
+            .await
+            .unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("install the package docker-buildx")
+        );
+    }
+
     #[test]
     fn a_key_that_the_builder_lacks_is_named() {
         let job = Job {
@@ -415,7 +512,7 @@ mod tests {
                 temporary: PathBuf::new(),
                 builder,
             };
-            let command = docker.build_command(&job, "linux/arm64", "n");
+            let command = docker.build_command(&job, &job.arguments, "linux/arm64", "n");
             let command = command.map_err(|error| error.to_string())?;
             let words: Vec<_> = command
                 .get_args()

@@ -35,6 +35,6 @@ mod export;
 mod ignore;
 mod saved;
 
-pub use docker::{Docker, DockerError, Job};
+pub use docker::{Docker, DockerError, ENGINE_BUILDER, Job, NO_CACHE_EXPORT};
 pub use export::{Export, export};
 pub use saved::ImageError;

@@ -221,6 +221,7 @@ fn every_rpc_by_every_identity() {
             "/swarmlet.v1.Ca/Check" | "/swarmlet.v1.Ca/Join" => [true; 9],
             "/swarmlet.v1.Ca/Renew"
             | "/swarmlet.v1.Cleanup/FindNeeds"
+            | "/swarmlet.v1.TaskRoles/AssumeRole"
             | "/swarmlet.v1.Notices/Announce"
             | "/swarmlet.v1.Dispatcher/Session"
             | "/swarmlet.v1.BlobData/Fetch"

@@ -1,12 +1,17 @@
 //! Requests about the cluster's own settings.
 
+use std::time::Duration;
+
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{AwsTrust, Version};
+use swarmlet_core::model::{AwsTrust, ClusterSpec, ScaleHosts, Version};
+use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
+use swarmlet_core::{aws_roles, hosts};
 use swarmlet_proto::v1;
 use tonic::Status;
 
-use crate::status;
+use super::ControlService;
+use crate::{aws, status};
 
 /// The cluster without its secrets.
 pub(super) fn shown(state: &State) -> Result<v1::InspectClusterResponse, Status> {
@@ -20,7 +25,56 @@ pub(super) fn shown(state: &State) -> Result<v1::InspectClusterResponse, Status>
     })
 }
 
-pub(super) fn update(state: &State, request: &v1::UpdateClusterRequest) -> Result<Command, Status> {
+impl ControlService {
+    pub(super) async fn change_cluster(
+        &self,
+        request: &v1::UpdateClusterRequest,
+    ) -> Result<v1::UpdateClusterResponse, Status> {
+        let make = |state: &State| Ok((Some(update(state, self.features, request)?), ()));
+        let mut group = None;
+        if request.scale_hosts.as_ref().is_some_and(|it| it != "off") {
+            make(&self.raft.state())?;
+            group = Some(aws::in_time("Auto Scaling", aws::group::read()).await?);
+        }
+        let version = self.change(request.expected, make).await?.0.version.0;
+        let state = self.raft.state();
+        let scaling = match (hosts::mode(&state), &group) {
+            (None, _) => "The leader does not change the number of hosts.".to_owned(),
+            (Some(_), None) => format!(
+                "With `both`, a host leaves once it has been spare for {} s.",
+                state
+                    .cluster()
+                    .and_then(|it| it.spec.shrink_after)
+                    .unwrap_or(ClusterSpec::SHRINK_AFTER)
+                    .as_secs()
+            ),
+            (Some(ScaleHosts::Grow), Some(it)) => format!(
+                "The leader grows the group {} up to {} hosts.",
+                it.name, it.max
+            ),
+            (Some(ScaleHosts::Both), Some(it)) => format!(
+                "The leader keeps the group {} between {} and {} hosts.",
+                it.name, it.min, it.max
+            ),
+        };
+        let warnings = state
+            .services()
+            .filter(|_| group.is_some())
+            .filter_map(|it| hosts::warning(&state, &it.spec))
+            .collect();
+        Ok(v1::UpdateClusterResponse {
+            version,
+            scaling,
+            warnings,
+        })
+    }
+}
+
+fn update(
+    state: &State,
+    features: &[Feature],
+    request: &v1::UpdateClusterRequest,
+) -> Result<Command, Status> {
     let cluster = state.cluster().ok_or_else(status::not_leader)?;
     let mut spec = cluster.spec.clone();
     spec.managers = request.managers.unwrap_or(spec.managers);
@@ -32,12 +86,35 @@ pub(super) fn update(state: &State, request: &v1::UpdateClusterRequest) -> Resul
         spec.address_pool = pool.parse().map_err(invalid)?;
     }
     edit_roles(spec.aws.as_mut(), request)?;
-    spec.validate().map_err(|error| status::of_spec(&error))?;
+    spec.scale_hosts = match request.scale_hosts.as_deref() {
+        None => spec.scale_hosts,
+        Some("off") => None,
+        Some("grow") => Some(ScaleHosts::Grow),
+        Some("both") => Some(ScaleHosts::Both),
+        Some(other) => {
+            return Err(Status::invalid_argument(format!(
+                "invalid --scale-hosts {other:?}: expected off, grow or both"
+            )));
+        }
+    };
+    spec.shrink_after = request
+        .shrink_after_ns
+        .map(Duration::from_nanos)
+        .or(spec.shrink_after);
+    spec.validate()
+        .and_then(|()| aws_roles::check_trust(state, &spec))
+        .map_err(|error| status::of_spec(&error))?;
     let expected = match request.expected {
         0 => cluster.version,
         given => Version(given),
     };
-    Ok(Command::UpdateCluster { expected, spec })
+    let command = Command::UpdateCluster { expected, spec };
+    // Older workers do not matter.
+    if schema::is_early(state, features, Asked::Command(&command)) {
+        schema::check(state, features, Asked::Command(&command))
+            .map_err(|error| status::of_feature(&error))?;
+    }
+    Ok(command)
 }
 
 fn edit_roles(

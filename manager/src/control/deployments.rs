@@ -9,13 +9,14 @@ use swarmlet_core::command::Command;
 use swarmlet_core::data_warnings;
 use swarmlet_core::deployment::{self, NoRollback};
 use swarmlet_core::model::{
-    Deployment, DeploymentId, FileId, FileSpec, NewDeployment, Provenance, StackChange, Timestamp,
-    cut, is_of,
+    Deployment, DeploymentId, FileId, FileKind, FileSpec, NewDeployment, Provenance, StackChange,
+    Timestamp, cut, is_of,
 };
 use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
+use swarmlet_proto::server_certificate::check_port_secret;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
@@ -178,9 +179,7 @@ impl ControlService {
         let mut random = Random::new(random::seed().map_err(status::of_randomness)?);
         if let Request::CreateFile(request) = request {
             let kind = files::kind(request.kind())?;
-            let spec: FileSpec = required(request.spec, "spec")?.try_into()?;
-            spec.validate(kind)
-                .map_err(|error| status::of_spec(&error))?;
+            let spec = files::complete(kind, request.spec).await?;
             let id = FileId::from_random(random.next_u128());
             return Ok(StackChange::PutFile { id, kind, spec });
         }
@@ -192,7 +191,7 @@ impl ControlService {
         stack_change(change, &mut random).ok_or_else(|| Status::invalid_argument(other))
     }
 
-    /// Checks that services belong to the stack, and that their stored secrets fit the ports. The client checks new ones.
+    /// Checks that services belong to the stack, and that their secrets fit the ports.
     fn check_services(
         &self,
         state: &State,
@@ -201,13 +200,18 @@ impl ControlService {
         changes: &[StackChange],
     ) -> Result<(), Status> {
         let staged = state.staged(id).into_iter().flat_map(|one| &one.changes);
-        let new_files: Vec<String> = staged
+        let secrets: Vec<&FileSpec> = staged
             .chain(changes)
             .filter_map(|change| match change {
-                StackChange::PutFile { spec, .. } => Some(spec.name.clone()),
+                StackChange::PutFile {
+                    kind: FileKind::Secret,
+                    spec,
+                    ..
+                } => Some(spec),
                 _ => None,
             })
             .collect();
+        let new_files: Vec<String> = secrets.iter().map(|it| it.name.clone()).collect();
         for change in changes {
             let StackChange::PutService { spec, .. } = change else {
                 continue;
@@ -217,6 +221,10 @@ impl ControlService {
                 return Err(Status::invalid_argument(text));
             }
             ports::check_secrets(state, spec, &new_files, self.raft.now())?;
+            for secret in &secrets {
+                check_port_secret(spec, secret, self.raft.now())
+                    .map_err(|error| status::of_spec(&error))?;
+            }
         }
         Ok(())
     }

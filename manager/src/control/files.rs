@@ -3,13 +3,13 @@
 use tonic::Status;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Content, FileId, FileKind, FileSpec, StoredFile, Version};
+use swarmlet_core::model::{AwsSecret, Content, FileId, FileKind, FileSpec, StoredFile, Version};
 use swarmlet_core::plan;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
 use super::{ControlService, required, resolve};
-use crate::{random, status};
+use crate::{aws, random, status};
 
 impl ControlService {
     /// Creates a secret or a config.
@@ -18,9 +18,7 @@ impl ControlService {
         request: v1::CreateFileRequest,
     ) -> Result<v1::CreateFileResponse, Status> {
         let kind = kind(request.kind())?;
-        let spec: FileSpec = required(request.spec, "spec")?.try_into()?;
-        spec.validate(kind)
-            .map_err(|error| status::of_spec(&error))?;
+        let spec = complete(kind, request.spec).await?;
         let state = self.current().await?;
         // Nothing is written for an equal content, because a stack has many files, and most deployments change none.
         let current = state.file_named(kind, &spec.name);
@@ -50,6 +48,40 @@ impl ControlService {
             changed,
         })
     }
+}
+
+/// Validates a file of a request, and reads its value if AWS has that.
+pub(super) async fn complete(
+    kind: FileKind,
+    spec: Option<v1::FileSpec>,
+) -> Result<FileSpec, Status> {
+    let mut spec: FileSpec = required(spec, "spec")?.try_into()?;
+    if let Some(text) = spec.unread_source().filter(|_| kind == FileKind::Secret) {
+        let source = AwsSecret::parse(text).map_err(|error| status::of_spec(&error))?;
+        let (client, _) = aws::client(&format!("reading secret {} from AWS", spec.name))?;
+        let value = client.secret(source, spec.labels.get(AwsSecret::KEY).map(String::as_str));
+        let failed = |error| {
+            let advice = match error {
+                swarmlet_aws::AwsError::Denied { .. } => {
+                    "; in the template, add it to secret_arns, and its key to secret_key_arns"
+                }
+                _ => "",
+            };
+            Status::failed_precondition(format!(
+                "the leader cannot read secret {} from {text}: {error}{advice}",
+                spec.name
+            ))
+        };
+        spec.content = Content(
+            aws::in_time("the store of secrets", async {
+                value.await.map_err(failed)
+            })
+            .await?,
+        );
+    }
+    spec.validate(kind)
+        .map_err(|error| status::of_spec(&error))?;
+    Ok(spec)
 }
 
 /// The command that replaces the labels of a file.

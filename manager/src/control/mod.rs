@@ -123,10 +123,9 @@ impl Control for ControlService {
         &self,
         request: Request<v1::UpdateClusterRequest>,
     ) -> Answer<v1::UpdateClusterResponse> {
-        let request = request.get_ref();
-        let make = |state: &State| Ok((Some(cluster::update(state, request)?), ()));
-        let version = self.change(request.expected, make).await?.0.version.0;
-        Ok(Response::new(v1::UpdateClusterResponse { version }))
+        self.change_cluster(request.get_ref())
+            .await
+            .map(Response::new)
     }
 
     async fn list_nodes(

@@ -7,6 +7,7 @@ use tonic::Status;
 use swarmlet_core::data_warnings;
 use swarmlet_core::deployment;
 use swarmlet_core::difference::Difference;
+use swarmlet_core::hosts;
 use swarmlet_core::images::foreign_builds;
 use swarmlet_core::model::{Deployment, NAMESPACE_LABEL, NodeId, NodeSpec, Timestamp, Version};
 use swarmlet_core::plan::{self, Change, Object, Step};
@@ -15,7 +16,7 @@ use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
 
-use super::{ControlService, expected, files, networks, nodes, ports, required, resolve};
+use super::{ControlService, expected, files, networks, nodes, ports, required, resolve, specs};
 use crate::{random, status};
 
 /// Maximum number of changes in one plan: as many as a deployment may have.
@@ -108,9 +109,10 @@ pub(super) async fn one(
             let images = control.images(state, &mut request).await?;
             let (service, spec) = control.changed_service(state, &request, &images)?;
             warnings.extend(images.warnings);
-            warnings.extend(data_warnings::two_writers(&spec));
-            warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
+            specs::try_roles(state, Some(&service.spec), &spec).await?;
+            warnings.extend(specs::warnings(state, &spec));
             if spec.labels.contains_key(NAMESPACE_LABEL) {
+                specs::confirm_roles(state, &spec).await?;
                 let builds = foreign_builds(state, &service.spec, &spec).into_iter();
                 warnings.extend(builds.map(|text| format!("warning: {text}")));
             }
@@ -222,7 +224,12 @@ fn shown(state: &State, step: &Step) -> v1::PlanStep {
         name,
         from: step.from.as_ref().map(hostname),
         to: step.to.as_ref().map(hostname),
-        reason: step.reason.clone(),
+        reason: step.reason.clone().map(|reason| match hosts::mode(state) {
+            Some(_) if reason.starts_with("no suitable node") => {
+                format!("{reason}; the group grows if a new host would help")
+            }
+            _ => reason,
+        }),
         differences: differences.collect(),
     }
 }

@@ -5,12 +5,12 @@ use tonic::Status;
 
 use swarmlet_core::admission;
 use swarmlet_core::edit::{self, ServiceEdit};
-use swarmlet_core::images;
 use swarmlet_core::model::{
     InvalidSpec, MAX_SPEC_BYTES, NAMESPACE_LABEL, Service, ServiceSpec, Shared, Task, TaskSpec,
 };
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
+use swarmlet_core::{defaults, images, secret_variables};
 use swarmlet_proto::convert::pack_tasks;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::update_service_request::Change;
@@ -29,6 +29,7 @@ pub(super) fn changed(
             let mut spec = spec.clone().try_into()?;
             keep_credentials(before, &mut spec);
             edit::keep_autoscaling(before, &mut spec);
+            secret_variables::keep_texts(before, &mut spec);
             spec
         }
         Change::Edit(edit) => {
@@ -78,6 +79,7 @@ pub(super) fn validated(
             spec.name
         )));
     }
+    defaults::choose_step_users(state, before, &mut spec);
     schema::drop_early_origins(state, &mut spec);
     schema::drop_early_dependencies(state, &mut spec);
     schema::drop_early_local_paths(state, before, &mut spec);

@@ -1,16 +1,24 @@
 //! Derives a service's specification from a request. Real changes and plans share these steps.
 
-use swarmlet_core::data_warnings;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use swarmlet_core::defaults;
 use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
+use swarmlet_core::{aws_roles, data_warnings, hosts, release, secret_variables};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::update_service_request::Change;
-use tonic::Status;
+use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use super::images::Images;
 use super::{ControlService, ports, required, resolve, services, volumes};
+use crate::aws;
+
+/// STS answers within tenths of a second, and one request may have many services.
+const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
 
 impl ControlService {
     /// Asks the registries about the images of a service that is about to change.
@@ -28,6 +36,18 @@ impl ControlService {
         Ok(Images::resolve(&self.resolve_image, query, &spec, replaced).await)
     }
 
+    /// Tries the IAM roles of a service that is about to change. The change itself reports other errors.
+    pub(super) async fn try_roles(
+        &self,
+        state: &State,
+        request: &v1::UpdateServiceRequest,
+    ) -> Result<(), Status> {
+        match self.changed_service(state, request, &Images::default()) {
+            Ok((service, spec)) => try_roles(state, Some(&service.spec), &spec).await,
+            Err(_) => Ok(()),
+        }
+    }
+
     /// The specification of a new service, with warnings about its images, volumes and ports.
     pub(super) async fn new_service(
         &self,
@@ -37,6 +57,7 @@ impl ControlService {
         let mut spec: ServiceSpec = required(request.spec, "spec")?.try_into()?;
         swarmlet_core::images::pin(state, None, &mut spec);
         let mut spec = services::validated(state, self.features, None, spec)?;
+        try_roles(state, None, &spec).await?;
         let images = match request.images {
             Some(query) => Images::resolve(&self.resolve_image, query, &spec, None).await,
             None => Images::default(),
@@ -45,8 +66,7 @@ impl ControlService {
         defaults::choose(state, None, &mut spec);
         let mut warnings = images.warnings;
         warnings.extend(volumes::warning(state, &spec));
-        warnings.extend(data_warnings::two_writers(&spec));
-        warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
+        warnings.extend(self::warnings(state, &spec));
         warnings.extend(ports::warnings(state, &spec));
         Ok((spec, warnings))
     }
@@ -67,4 +87,56 @@ impl ControlService {
         defaults::choose(state, Some(service), &mut spec);
         Ok((service, spec))
     }
+}
+
+/// What a user should know about any new or changed service.
+pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = Vec::from_iter(data_warnings::two_writers(spec));
+    warnings.extend(release::unseen_statuses(state, spec));
+    warnings.extend(secret_variables::warnings(spec));
+    warnings.extend(hosts::warning(state, spec));
+    warnings
+}
+
+/// Refuses a deployment with a role that has lost its trust, even if it replaces no task. A slow STS does not delay it.
+pub(super) async fn confirm_roles(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
+    let session = aws_roles::session(&spec.name, "check");
+    for role in BTreeSet::from_iter(spec.task.aws_roles().map(|(_, role)| role)) {
+        if let Ok(Err(error)) =
+            timeout(CONFIRM_WITHIN, aws::roles::assume(state, role, &session)).await
+            && error.code() == Code::FailedPrecondition
+        {
+            return Err(refusal(spec, &error));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a new role that cannot be assumed. Tasks with a known role wait for STS, or are rejected with the same error.
+pub(super) async fn try_roles(
+    state: &State,
+    before: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), Status> {
+    let is_new =
+        |role: &&str| !before.is_some_and(|it| it.task.aws_roles().any(|(_, old)| old == *role));
+    let roles: BTreeSet<&str> = spec
+        .task
+        .aws_roles()
+        .map(|(_, role)| role)
+        .filter(is_new)
+        .collect();
+    for role in roles {
+        let assumed = aws::in_time(
+            "STS",
+            aws::roles::assume(state, role, &aws_roles::session(&spec.name, "check")),
+        )
+        .await;
+        assumed.map_err(|error| refusal(spec, &error))?;
+    }
+    Ok(())
+}
+
+fn refusal(spec: &ServiceSpec, error: &Status) -> Status {
+    Status::failed_precondition(format!("service {}: {}", spec.name, error.message()))
 }

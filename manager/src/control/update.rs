@@ -1,14 +1,13 @@
 //! Turns a client's change of a service into a command, and tells the client what to wait for.
 
 use swarmlet_core::command::Command;
-use swarmlet_core::data_warnings;
 use swarmlet_core::model::UpdateStatus;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use tonic::Status;
 
 use super::images::Images;
-use super::{ControlService, expected, ports};
+use super::{ControlService, expected, ports, specs};
 
 impl ControlService {
     pub(super) async fn update(
@@ -22,6 +21,7 @@ impl ControlService {
             }
             None => Images::default(),
         };
+        self.try_roles(&self.raft.state(), &request).await?;
         let make = |state: &State| {
             let (service, spec) = self.changed_service(state, &request, &images)?;
             ports::check_secrets(state, &spec, &[], self.raft.now())?;
@@ -30,8 +30,7 @@ impl ControlService {
             let earlier = service.update_status.as_ref().filter(|_| !is_repeated);
             let mut warnings = ports::warnings(state, &spec);
             warnings.extend(ports::opened_routes(state, Some(&spec)));
-            warnings.extend(data_warnings::two_writers(&spec));
-            warnings.extend(swarmlet_core::release::unseen_statuses(state, &spec));
+            warnings.extend(specs::warnings(state, &spec));
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),

@@ -26,7 +26,7 @@
 //! | counts of canary and blue-green updates | ends no bake time in its first 5 s |
 //! | what nodes observe of each other, their clocks | keeps each problem until it has heard from the nodes concerned |
 //! | what happened to tasks without a leader | gives no deployment a verdict in its first 3 s |
-//! | the CPU use of tasks | restarts the waiting times of autoscaling |
+//! | what tasks and hosts use | restarts the waiting times for scaling them |
 //! | pauses after refused decisions | starts without any |
 //!
 //! - **Silence is not an answer.** Missing reports count as unknown until every node could have reported
@@ -116,6 +116,7 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &'static [Feature
         let mut heard = hear(raft, volatile, &state, began);
         if rounds.are_chores_due(heard.leader_for) {
             heard.cpu = volatile.cpu(&state, Instant::now());
+            heard.hosts = volatile.hosts();
         }
         // Without random numbers the decisions are still correct, only less evenly distributed.
         let decisions = rounds.decide(&state, heard, now, random::seed().unwrap_or(now.0));

@@ -15,7 +15,7 @@ use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
 use swarmlet_core::model::{NodeId, TaskId, Version};
 use swarmlet_core::release::{self, Counted};
-use swarmlet_core::{liveness, state::State};
+use swarmlet_core::{hosts, liveness, state::State};
 use swarmlet_proto::v1;
 
 use crate::node_report::{NodeReport, Seen, Speaker};
@@ -49,7 +49,9 @@ struct Inner {
     clocks: BTreeMap<NodeId, Clock>,
     /// The last agent heard for each node, and the time.
     speakers: BTreeMap<NodeId, (Speaker, Instant)>,
-    /// What each host uses, for people.
+    /// The Auto Scaling group, without the use of its hosts.
+    group: hosts::Heard,
+    /// What each host uses.
     hosts: BTreeMap<NodeId, v1::HostUse>,
     /// What each node's tasks use, and when it said so.
     cpu: BTreeMap<NodeId, (v1::CpuReport, Instant)>,
@@ -221,6 +223,46 @@ impl VolatileState {
     /// Returns what a host uses, as of the node's last heartbeat.
     pub(crate) fn host(&self, node: &NodeId) -> Option<v1::HostUse> {
         self.lock().hosts.get(node).copied()
+    }
+
+    /// Records what AWS says about the group, and why it has refused the last order.
+    pub(crate) fn set_group(
+        &self,
+        group: Option<Result<hosts::HostGroup, String>>,
+        refusal: Option<String>,
+    ) {
+        self.lock().group = hosts::Heard {
+            group,
+            refusal,
+            ..hosts::Heard::default()
+        };
+    }
+
+    /// Returns the group, and what hosts use.
+    pub(crate) fn hosts(&self) -> hosts::Heard {
+        let inner = self.lock();
+        let used = inner.hosts.iter().map(
+            |(
+                node,
+                &v1::HostUse {
+                    cpu_permille,
+                    memory_bytes,
+                    ..
+                },
+            )| {
+                (
+                    node.clone(),
+                    hosts::HostUse {
+                        cpu_permille,
+                        memory_bytes,
+                    },
+                )
+            },
+        );
+        hosts::Heard {
+            used: used.collect(),
+            ..inner.group.clone()
+        }
     }
 
     /// Returns the recent CPU use of tasks. A node is believed only about its own tasks.

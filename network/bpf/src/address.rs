@@ -1,8 +1,11 @@
 //! What can be steered: ranges of addresses, and the open ports in them.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use serde::{Deserialize, Serialize};
+
+/// Where the SDKs of AWS ask for credentials. As a range, this address is open to all other ranges.
+pub const CREDENTIALS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(169, 254, 170, 2), 80);
 
 /// The addresses of one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

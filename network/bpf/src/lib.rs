@@ -22,7 +22,7 @@ mod program;
 mod steering;
 mod syscall;
 
-pub use address::{Open, Protocol, Range};
+pub use address::{CREDENTIALS, Open, Protocol, Range};
 pub use attempts::{ATTEMPT_LEN, connection_attempts};
 pub use datagrams::{Datagram, receive, report_destinations};
 pub use error::BpfError;

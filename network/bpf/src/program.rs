@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! range = ranges[destination]                         none, or an address of this host: pass
-//! ranges[source] must be `range`                      else drop
+//! ranges[source] must be `range`                      else drop; any range may ask for credentials
 //! open[destination, port or all, protocol] must exist else drop
 //! socket = sockets[protocol]                          none: drop
 //! assign(socket)
@@ -14,7 +14,7 @@
 use std::net::Ipv4Addr;
 use std::os::fd::RawFd;
 
-use crate::address::{Open, Protocol, Range};
+use crate::address::{CREDENTIALS, Open, Protocol, Range};
 
 /// The value of this host's own addresses in the map of ranges. The value of a network is the
 /// first address of its range.
@@ -26,6 +26,7 @@ type Instruction = [u8; 8];
 /// A place in the program to which others jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Label {
+    Port,
     Take,
     Look,
     Pass,
@@ -113,7 +114,13 @@ pub(crate) fn assemble(ranges: RawFd, open: RawFd, sockets: RawFd) -> Vec<Instru
     code.look_up_range(ranges, 2);
     code.jump_if(0, 0, Label::Drop);
     code.load(2, 0, 0);
+    code.jump_if(
+        range,
+        i32::from_le_bytes(CREDENTIALS.ip().octets()),
+        Label::Port,
+    );
     code.jump_unless_equal(2, range, Label::Drop);
+    code.label(Label::Port);
 
     code.load(protocol, context, PROTOCOL);
     code.store(-8, destination);

@@ -44,10 +44,14 @@ impl Display for Object {
 
 /// All objects for these bridges and containers.
 pub(super) fn objects(wanted: &Wanted) -> BTreeSet<Object> {
-    let of_bridges = wanted.bridges.iter().flat_map(|bridge| {
-        let interface = bridge.name.clone();
-        [Object::Steered(bridge.range), Object::Rule { interface }]
+    let rules = wanted.bridges.iter().map(|bridge| Object::Rule {
+        interface: bridge.name.clone(),
     });
     let direct = wanted.own.iter().copied().map(Object::Direct);
-    of_bridges.chain(direct).collect()
+    wanted
+        .ranges()
+        .map(Object::Steered)
+        .chain(rules)
+        .chain(direct)
+        .collect()
 }

@@ -176,6 +176,7 @@ fn create_second_host() -> Wanted {
     run("ip -n far link set eth0 up");
     run("ip -n far route add default via 10.208.0.2");
     Wanted {
+        has_credentials: false,
         bridges: vec![Bridge {
             name: "swl-a".to_owned(),
             range: Range {

@@ -80,6 +80,7 @@ pub(crate) fn wanted() -> Wanted {
     };
     let own = [[10, 208, 0, 20], [10, 208, 0, 21], [10, 208, 16, 20]];
     Wanted {
+        has_credentials: false,
         bridges: vec![bridge("swl-a", 0), bridge("swl-b", 16)],
         own: own.map(Ipv4Addr::from).into(),
     }

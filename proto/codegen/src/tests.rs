@@ -18,7 +18,7 @@ const CONVERSIONS: &str = "../src/convert/settings.rs";
 
 /// Messages with a secret in them. Their `Debug` is written by hand, so that no log line, no
 /// error and no failed assertion ever shows it.
-const SECRET: [&str; 18] = [
+const SECRET: [&str; 19] = [
     "AwsProof",
     "BackupKey",
     "BulkFrame",
@@ -36,6 +36,7 @@ const SECRET: [&str; 18] = [
     "RestoreClusterRequest",
     "SaveClusterResponse",
     "ShowBackupKeyResponse",
+    "RoleCredentials",
     "RootCa",
 ];
 

@@ -1,18 +1,22 @@
 //! Converts the cluster, including secrets that must never be printed.
 
-use swarmlet_core::model::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
+use swarmlet_core::model::{
+    AwsTrust, BackupKey, Cluster, ClusterSpec, HostPhase, HostScaling, JoinSecret, Leader, RootCa,
+    ScaleHosts,
+};
 
 use super::Malformed;
-use super::field::{array, malformed, nested, record};
+use super::field::{array, malformed, mirrored, nested, record};
 use crate::v1;
 
 record!(Cluster {
     id, version, spec, root_ca, worker_secret, manager_secret, schema, next_raft_id, incarnation,
-    removals, is_backup_key_shown, backup_key, returning;
+    removals, is_backup_key_shown, backup_key, returning, host_scaling;
     created_at = created_at_ms
 });
 record!(ClusterSpec {
-    task_history_limit, address_pool, managers, aws;
+    task_history_limit, address_pool, managers, aws, scale_hosts;
+    shrink_after = shrink_after_ns,
     node_unknown_after = node_unknown_after_ns, node_replace_delay = node_replace_delay_ns
 });
 record!(Leader { term; node = node_id });
@@ -23,7 +27,23 @@ record!(AwsTrust {
     worker_roles
 });
 record!(BackupKey { text });
-nested!(AwsTrust, BackupKey, ClusterSpec, RootCa, JoinSecret);
+record!(HostScaling { phase, capacity, leaving, reason; since = since_ms });
+mirrored!(HostPhase {
+    Steady,
+    Growing,
+    Stuck,
+    Shrinking,
+    Refused
+});
+mirrored!(ScaleHosts { Grow, Both });
+nested!(
+    AwsTrust,
+    HostScaling,
+    BackupKey,
+    ClusterSpec,
+    RootCa,
+    JoinSecret
+);
 
 impl From<&RootCa> for v1::RootCa {
     fn from(root: &RootCa) -> Self {

@@ -78,6 +78,10 @@ impl From<&Command> for v1::Command {
                 })
             }
             Command::ShowBackupKey => Kind::ShowBackupKey(v1::ShowBackupKey {}),
+            Command::ScaleHosts { expected, scaling } => Kind::ScaleHosts(v1::SetHostScaling {
+                expected: expected.0,
+                scaling: scaling.as_ref().map(Into::into),
+            }),
             Command::ReplaceBackupKey(key) => Kind::ReplaceBackupKey(key.into()),
             Command::Restore(restoration) => Kind::Restore(restoration.as_ref().into()),
             Command::EndReturn { volume } => Kind::EndReturn(volume.clone()),
@@ -324,6 +328,10 @@ impl TryFrom<Kind> for Command {
                 secret: required("secret", m.secret)?,
             },
             Kind::ShowBackupKey(_) => Self::ShowBackupKey,
+            Kind::ScaleHosts(m) => Self::ScaleHosts {
+                expected: Version(m.expected),
+                scaling: m.scaling.map(TryInto::try_into).transpose()?,
+            },
             Kind::ReplaceBackupKey(m) => Self::ReplaceBackupKey(m.try_into()?),
             Kind::Restore(m) => Self::Restore(Box::new(m.try_into()?)),
             Kind::EndReturn(volume) => Self::EndReturn { volume },

@@ -52,6 +52,12 @@ const LATER: &[(u32, &Path)] = &[
     (2, &[2, 151]),
     // cluster.backup_key
     (3, &[2, 460]),
+    // cluster.host_scaling, and scale_hosts and shrink_after_ns of cluster.spec
+    (3, &[2, 480]),
+    (3, &[2, 4, 480]),
+    (3, &[2, 4, 481]),
+    // tasks.status.container.sidecars.has_image_volumes
+    (3, &[5, 12, 5, 300, 5]),
     // cluster.removals
     (3, &[2, 470]),
     // networks.spec.is_auto

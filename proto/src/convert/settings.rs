@@ -24,7 +24,8 @@ record!(ContainerSettings {;
     stop_signal = stop_signal,
     stop_grace_period = stop_grace_period_ns,
     unhealthy_action = unhealthy_action,
-    domainname = domainname
+    domainname = domainname,
+    aws_role = aws_role
 });
 settings!(ContainerSettings);
 
@@ -121,6 +122,13 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[900, 12, 8, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[900, 16, 8, 1, 6, 190]), // ContainerSettings.domainname
     (2, &[901, 3, 5, 2, 8, 1, 6, 190]), // ContainerSettings.domainname
+    (3, &[4, 5, 8, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[4, 8, 8, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[5, 7, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[6, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[900, 12, 8, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[900, 16, 8, 1, 6, 480]), // ContainerSettings.aws_role
+    (3, &[901, 3, 5, 2, 8, 1, 6, 480]), // ContainerSettings.aws_role
     (2, &[4, 5, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[4, 8, 8, 1, 30, 3, 6]), // CheckTiming.host
     (2, &[5, 7, 1, 30, 3, 6]), // CheckTiming.host

@@ -120,7 +120,8 @@ record!(SidecarStatus {
     name,
     id,
     pid,
-    exit_code
+    exit_code,
+    has_image_volumes
 });
 record!(Probed { closed, sockets });
 record!(TaskPort {

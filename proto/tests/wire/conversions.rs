@@ -26,6 +26,7 @@ const fn variants() -> usize {
             | Command::RotateJoinSecret { .. }
             | Command::Lead(_)
             | Command::ShowBackupKey
+            | Command::ScaleHosts { .. }
             | Command::ReplaceBackupKey(_)
             | Command::Restore(_)
             | Command::EndReturn { .. }
@@ -89,7 +90,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    66
+    67
 }
 
 #[test]

@@ -25,6 +25,25 @@ impl Entry {
         serves.then_some(address)
     }
 
+    /// Whether it has an IAM role, and runs or may run again.
+    pub(in crate::worker) fn needs_credentials(&self) -> bool {
+        let task = self
+            .task
+            .as_ref()
+            .filter(|task| task.spec.aws_roles().next().is_some());
+        // The assignment has an earlier status.
+        let may_start = |task: &Task| {
+            Task {
+                status: self.status.clone(),
+                ..task.clone()
+            }
+            .needs_files()
+        };
+        task.is_some_and(|task| {
+            self.may_run() || self.step.is_some() || (!self.is_leaving() && may_start(task))
+        })
+    }
+
     /// Returns what the host connects: `None` if the task has no networks, or no container and will get none.
     pub(in crate::worker) fn own_task(&self) -> Option<OwnTask> {
         let task = self
@@ -36,6 +55,7 @@ impl Entry {
             networks: task.networks.clone(),
             listening: self.listening().to_vec(),
             serving: self.serving().is_some(),
+            has_role: task.spec.aws_roles().next().is_some(),
             name_servers: task.spec.container().map_or_else(Vec::new, |container| {
                 chosen_name_servers(&container.engine.dns)
             }),

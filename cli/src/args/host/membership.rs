@@ -117,6 +117,15 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) restore_from: Option<swarmlet_core::model::Location>,
+    /// With --aws: schedule daily backups to this place, and store their key, if this host creates the cluster
+    #[arg(
+        long,
+        value_name = "s3://BUCKET/PREFIX",
+        requires = "aws",
+        conflicts_with = "remotes",
+        help_heading = "AWS"
+    )]
+    pub(crate) backup_to: Option<swarmlet_core::model::Location>,
     /// With --aws: how long to keep trying
     #[arg(
         long,

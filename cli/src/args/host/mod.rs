@@ -46,6 +46,9 @@ pub(crate) enum HostCommand {
     /// Connect containers to the Docker API (started by the agent)
     #[command(hide = true)]
     SocketRelay,
+    /// Serve the credentials of IAM roles on loopback (started by the agent)
+    #[command(hide = true)]
+    CredentialServer,
 }
 
 impl HostCommand {

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use swarmlet_compose::{Stack, is_of};
 use swarmlet_core::model::{Content, FileKind, FileSpec, StoredFile};
 use swarmlet_proto::clock::now;
-use swarmlet_proto::server_certificate::Leaf;
+use swarmlet_proto::server_certificate::check_port_secret;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
@@ -48,7 +48,12 @@ impl<'a> Files<'a> {
             request.dry_run = true;
             let answer = call(client.control().create_file(request)).await?;
             if answer.changed {
-                check_port_secret(stack, kind, spec)?;
+                // A plan has no contents, so the managers cannot check them there.
+                if kind == FileKind::Secret && spec.unread_source().is_none() {
+                    for service in &stack.services {
+                        check_port_secret(&service.spec, spec, now())?;
+                    }
+                }
                 changed.push(Changed {
                     kind,
                     spec,
@@ -145,23 +150,6 @@ fn check(stack: &Stack, known: &[StoredFile]) -> Result<()> {
         let is_own = own(stack).any(|(own, spec)| own == kind && spec.name == name);
         if !is_own && !known.iter().any(|file| is(file, kind, name)) {
             bail!("{kind} {name} not found: create it with swarmlet {kind} create {name} FILE");
-        }
-    }
-    Ok(())
-}
-
-/// Checks a secret that a port uses. The managers could do so only after the deployment has begun.
-fn check_port_secret(stack: &Stack, kind: FileKind, file: &FileSpec) -> Result<()> {
-    let mut guards = stack
-        .services
-        .iter()
-        .flat_map(|it| it.spec.password_secrets());
-    if kind == FileKind::Secret && guards.any(|(name, _)| name == file.name) {
-        swarmlet_core::guards::check_passwords(file)?;
-    }
-    for tls in stack.services.iter().flat_map(|service| service.spec.tls()) {
-        if kind == FileKind::Secret && tls.secret.as_ref() == Some(&file.name) {
-            Leaf::check_secret(file, &tls.names, now())?;
         }
     }
     Ok(())

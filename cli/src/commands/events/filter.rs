@@ -137,7 +137,7 @@ mod tests {
         };
         check(
             "container=x",
-            "invalid filter 'container': expected one of type, event, node, service, task, network, secret, config, volume, certificate, deployment",
+            "invalid filter 'container': expected one of type, event, node, service, task, network, secret, config, volume, certificate, deployment, cluster",
         );
         check(
             "event=created",
@@ -147,7 +147,7 @@ mod tests {
         check(
             "type=container",
             "invalid value 'container' of filter 'type': expected one of node, service, task, network, secret, config, \
-             volume, certificate, deployment",
+             volume, certificate, deployment, cluster",
         );
         super::check(&filters(&["event=health_status: healthy", "type=node"])).unwrap();
     }

@@ -143,7 +143,13 @@ fn flags(build: &Build) -> Vec<String> {
         flags.extend(values.iter().map(|value| format!("--{flag}={value}")));
     }
     flags.extend(build.no_cache.then(|| "--no-cache".to_owned()));
-    flags.extend(build.pull.then(|| "--pull".to_owned()));
+    let uses_service = build
+        .additional_contexts
+        .values()
+        .any(|it| matches!(it, BuildContext::Service(_)));
+    flags.extend(uses_service.then(|| swarmlet_builder::ENGINE_BUILDER.to_owned()));
+    // It would replace the image of that service by the one in its registry.
+    flags.extend((build.pull && !uses_service).then(|| "--pull".to_owned()));
     flags
 }
 

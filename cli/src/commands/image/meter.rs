@@ -48,6 +48,7 @@ impl Meter {
     /// Shows a line of a build.
     pub(super) fn line(&self, text: &str) {
         match self {
+            Self::Terminal(bar) if text == swarmlet_builder::NO_CACHE_EXPORT => bar.println(text),
             Self::Terminal(bar) => bar.set_message(printable(text).to_string()),
             Self::Log { image, .. } => eprintln!("{image} | {text}"),
             Self::Quiet => {}

@@ -82,9 +82,8 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
         ..ClusterSpec::default()
     };
     spec.validate()?;
-    args.restore_from
-        .iter()
-        .try_for_each(recover::check_bucket)?;
+    recover::check_bucket("--restore-from", args.restore_from.as_ref())?;
+    recover::check_bucket("--backup-to", args.backup_to.as_ref())?;
     let (client, _) = start::ensure(socket, &args.daemon).await?;
     // A host that was restored from a backup still has to complete its launch hook.
     if client.info().await?.state != "inactive"
@@ -111,8 +110,8 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
                 if let Err(error) = joiner.confirm().await {
                     eprintln!("WARNING: cannot complete the lifecycle hook {LAUNCH_HOOK}: {error}");
                 }
-                if joiner.offered.is_some() && args.restore_from.is_some() {
-                    recover::store_key(name, aws, &joiner.daemon().await?).await?;
+                if joiner.offered.is_some() {
+                    joiner.begin_backups().await?;
                 }
                 return Ok(());
             }
@@ -202,6 +201,40 @@ impl Joiner<'_> {
             Ok(_) => Ok("joined"),
             Err(error) => Err(self.lost(&record).await.unwrap_or_else(|| error.into())),
         }
+    }
+
+    /// Stores the key of a new cluster, and then schedules its backups. A new policy may need a moment.
+    async fn begin_backups(&self) -> Result<()> {
+        if self.args.backup_to.is_none() && self.args.restore_from.is_none() {
+            return Ok(());
+        }
+        let client = self.daemon().await?;
+        let Some(to) = &self.args.backup_to else {
+            return recover::store_key(self.name, self.aws, &client).await;
+        };
+        let attempt = async || {
+            recover::store_key(self.name, self.aws, &client).await?;
+            let request = v1::ConfigureBackupsRequest {
+                destination: Some(to.to_string()),
+                ..Default::default()
+            };
+            call_within(
+                JOIN_DEADLINE,
+                client.backup_schedules().configure_backups(request),
+            )
+            .await?;
+            anyhow::Ok(print(&format!(
+                "The cluster is backed up to {to} every day.\n"
+            ))?)
+        };
+        let _wait = Wait::at_most(PAUSE.1 * HOOK_ATTEMPTS, format!("the access to {to}"));
+        for _ in 1..HOOK_ATTEMPTS {
+            if attempt().await.is_ok() {
+                return Ok(());
+            }
+            sleep(PAUSE.1).await;
+        }
+        attempt().await.with_context(|| format!("there are no backups yet (remove the cause, then run `swarmlet cluster update --backup-to {to}`)"))
     }
 
     /// Completes the launch hook, if the instance's group has one.

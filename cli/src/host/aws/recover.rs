@@ -112,10 +112,12 @@ pub(super) async fn store_key(name: &ClusterName, aws: &Aws, client: &Client) ->
 ///
 /// # Errors
 /// The text is no place in a bucket.
-pub(super) fn check_bucket(from: &Location) -> Result<()> {
-    ensure!(
-        from.is_bucket(),
-        "invalid --restore-from {from}: expected s3://BUCKET/PREFIX"
-    );
+pub(super) fn check_bucket(flag: &str, place: Option<&Location>) -> Result<()> {
+    if let Some(place) = place {
+        ensure!(
+            place.is_bucket(),
+            "invalid {flag} {place}: expected s3://BUCKET/PREFIX"
+        );
+    }
     Ok(())
 }

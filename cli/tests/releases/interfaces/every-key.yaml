@@ -146,6 +146,7 @@ services:
     x-check-fall: 5
     x-check-start-period: 6s
     x-unhealthy-action: eject
+    x-aws-role: arn:aws:iam::123456789012:role/web
     x-lb-policy: least-conn
     x-lb-prefer-local: true
     x-drain-timeout: 7s

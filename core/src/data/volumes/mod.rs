@@ -166,7 +166,7 @@ pub fn report(state: &State, node: &NodeId, list: &VolumeList) -> Option<Command
 }
 
 /// The volumes of a node, unless it has not reported them since the cluster was restored.
-fn current<'a>(state: &'a State, node: &NodeId) -> Option<&'a NodeVolumes> {
+pub(crate) fn current<'a>(state: &'a State, node: &NodeId) -> Option<&'a NodeVolumes> {
     let incarnation = state.cluster().map(|cluster| cluster.incarnation);
     let list = state.node_volumes(node)?;
     incarnation

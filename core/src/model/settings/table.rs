@@ -22,6 +22,10 @@ pub(in crate::model) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Linux stores no longer domain.
 const MAX_DOMAIN: usize = 64;
 
+fn is_role(text: &str) -> bool {
+    crate::model::RoleArn::parse(text).is_some()
+}
+
 fn is_domain(text: &str) -> bool {
     let is_name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     text.len() <= MAX_DOMAIN && text.bytes().all(is_name)
@@ -63,6 +67,12 @@ settings! {
             flag: "domainname", value_name: "DOMAIN", compose: "domainname", schema: 2,
             only: Some((is_domain, "a domain of at most 64 characters, such as example.com")),
             help: "Domain of the containers, which completes their host name",
+        }
+        #[serde(rename = "AWSRole")]
+        480 => aws_role: String {
+            flag: "aws-role", value_name: "ARN", schema: 3,
+            only: Some((is_role, "the ARN of an IAM role, such as arn:aws:iam::123456789012:role/NAME")),
+            help: "IAM role whose credentials the SDKs of AWS find in the containers; an empty value removes it",
         }
     }
 

@@ -82,11 +82,13 @@ pub enum Kind {
     Certificate,
     /// A deployment of a stack.
     Deployment,
+    /// The cluster, when the leader decides about its number of hosts.
+    Cluster,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Node,
         Self::Service,
         Self::Task,
@@ -96,6 +98,7 @@ impl Kind {
         Self::Volume,
         Self::Certificate,
         Self::Deployment,
+        Self::Cluster,
     ];
 }
 
@@ -111,6 +114,7 @@ impl fmt::Display for Kind {
             Self::Volume => "volume",
             Self::Certificate => "certificate",
             Self::Deployment => "deployment",
+            Self::Cluster => "cluster",
         })
     }
 }

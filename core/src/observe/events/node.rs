@@ -2,10 +2,24 @@
 
 use super::{Action, Draft};
 use crate::diagnosis::place;
-use crate::model::{Leader, Node, PortProblem, Problem};
+use crate::model::{Cluster, Leader, Node, PortProblem, Problem};
 
 pub(super) fn joined(node: &Node) -> Draft {
     Draft::new(Action::Create).with("role", &node.spec.role)
+}
+
+/// A decision about the number of hosts.
+pub(super) fn scaled(before: &Cluster, after: &Cluster) -> Vec<Draft> {
+    let news = after
+        .host_scaling
+        .iter()
+        .filter(|_| before.host_scaling != after.host_scaling);
+    news.map(|it| {
+        Draft::new(Action::Update)
+            .with("hosts", &it.capacity)
+            .because(&it.reason)
+    })
+    .collect()
 }
 
 /// A new leader. Docker reports it as a changed node, too.

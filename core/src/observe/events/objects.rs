@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use crate::changed::Changed;
 use crate::model::{
-    Certificate, Deployment, Leader, Network, Node, Service, StoredFile, Task, Volume,
+    Certificate, Cluster, Deployment, Leader, Network, Node, Service, StoredFile, Task, Volume,
 };
 use crate::state::State;
 
 /// An object as it is in one state. It shares its memory with that state.
 #[derive(Debug, Clone)]
 pub(super) enum Object {
+    Cluster(Arc<Cluster>),
     Leader(Leader),
     Node(Arc<Node>),
     Network(Arc<Network>),
@@ -26,7 +27,8 @@ impl Object {
     /// Finds an object. There is none if it was removed, or if its changes are no events.
     pub(super) fn find(state: &State, what: &Changed) -> Option<Self> {
         Some(match what {
-            Changed::Cluster | Changed::Operation(_) => return None,
+            Changed::Cluster => Self::Cluster(state.cluster.clone()?),
+            Changed::Operation(_) => return None,
             Changed::Leader => Self::Leader(state.leader()?.clone()),
             Changed::Node(id) => Self::Node(state.nodes.get(id)?.clone()),
             Changed::Network(id) => Self::Network(state.networks.get(id)?.clone()),

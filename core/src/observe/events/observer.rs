@@ -122,6 +122,11 @@ fn subject(object: &Object, hosts: &Hosts<'_>) -> Subject {
         details: Vec::new(),
     };
     match object {
+        Object::Cluster(cluster) => subject(
+            Kind::Cluster,
+            &cluster.id,
+            cluster.spec.aws.as_ref().map_or("", |aws| &aws.name),
+        ),
         Object::Leader(leader) => {
             let name = hosts.name(&leader.node).unwrap_or_default();
             subject(Kind::Node, &leader.node, name)
@@ -185,6 +190,9 @@ fn drafts(before: Option<&Object>, after: Option<&Object>, cause: &str) -> Vec<D
                 _ => None,
             };
             vec![node::elected(before, after)]
+        }
+        (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => {
+            node::scaled(before, after)
         }
         (None, Some(Object::Node(node))) => vec![node::joined(node)],
         (Some(Object::Node(before)), Some(Object::Node(after))) => {

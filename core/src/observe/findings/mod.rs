@@ -8,6 +8,7 @@
 //!   lost node is unknown, or a service that was down is starting.
 //! - What also happens in a healthy cluster, such as the stop for a backup, is posted only if it lasts.
 
+mod aws;
 mod data;
 mod nodes;
 mod ports;
@@ -77,6 +78,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(ports::private(state, service));
     }
     found.extend(data::find(state, now));
+    found.extend(aws::find(state, now));
     let names = certificates::wanted(state).into_iter();
     found.extend(names.filter_map(|name| certificate(state, name, now)));
     if let Some(notifier) = state.notifier() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::edit::{Direction, undone_by};
 use crate::guards;
-use crate::model::{ContainerSpec, MountKind, Service, ServiceSpec, StackChange};
+use crate::model::{AwsSecret, ContainerSpec, MountKind, Service, ServiceSpec, StackChange};
 use crate::redirects;
 use crate::state::State;
 
@@ -60,6 +60,11 @@ pub fn rollback_warnings(state: &State, changes: &[StackChange]) -> Vec<String> 
     let is_removed = |it: &Service| changes.contains(&StackChange::RemoveService(it.id.clone()));
     all.extend(guards::opened(state.services(), &wanted, is_removed));
     all.extend(guards::gap(state.services(), &wanted, is_removed));
+    all.extend(changes.iter().filter_map(|change| {
+let StackChange::RestoreFile(id) = change else { return None; };
+let secret = &state.file(id)?.spec;
+Some(format!("secret {} returns to an earlier value of {}: if that value no longer works, deploy the earlier file instead", secret.name, secret.labels.get(AwsSecret::SOURCE)?))
+}));
     all
 }
 

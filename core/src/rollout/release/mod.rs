@@ -292,7 +292,7 @@ impl<'a> Case<'a> {
     /// Waits for the progress deadline, which begins when the phase has lasted for `usual`.
     fn wait_for_tasks(&self, usual: Duration) -> Next {
         let limit = self.service.spec.update.progress_deadline();
-        let held_until = crate::operations::held_until(self.state, self.service);
+        let held_until = crate::hosts::excused_until(self.state, self.service);
         let was_held = held_until.is_some_and(|end| self.now.since(end) < limit);
         if limit.is_zero() || !self.is_informed || was_held {
             return Ok(None);
@@ -312,8 +312,9 @@ impl<'a> Case<'a> {
         });
         let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
         let seconds = limit.as_secs();
+        let hosts = crate::hosts::obstacle(self.state, self.service);
         Err(format!(
-            "the new tasks were not ready within {seconds} s{cause}"
+            "the new tasks were not ready within {seconds} s{cause}{hosts}"
         ))
     }
 

@@ -23,7 +23,7 @@
 //! | one of its `pre_start` steps fails | at once |
 //! | one of its `pre_start` steps does not end | the progress deadline of its updates |
 //!
-//! These limits begin again after an operation has held a volume of the service.
+//! These limits begin again after an operation has held a volume of the service, and after a wait for new hosts.
 //!
 //! Jobs, and services whose completion others wait for, converge once all their tasks have completed. A job with
 //! triggers converges at once.
@@ -324,7 +324,7 @@ impl Case<'_> {
         let tasks = self.state.tasks_of(&service.id);
         let first = tasks.filter(|task| task.restart.failures == 0);
         let times = first.map(|task| task.status.at).chain([service.updated_at]);
-        let times = times.chain(operations::held_until(self.state, service));
+        let times = times.chain(crate::hosts::excused_until(self.state, service));
         self.now.since(times.fold(self.goal.since, Timestamp::max))
     }
 
@@ -353,7 +353,8 @@ impl Case<'_> {
             && !state.nodes().any(|node| is_recent(node.status.since))
             && !state.tasks().any(|one| one.is_live() && !one.is_member());
         is_calm.then(|| {
-            let reason = format!("{reason}; they start once a node can run them");
+            let hosts = crate::hosts::obstacle(state, service);
+            let reason = format!("{reason}; they start once a node can run them{hosts}");
             self.tally.failure(reason, None)
         })
     }

@@ -27,6 +27,12 @@ impl Case<'_> {
             let (kind, subject) = (hold.kind, hold.subject());
             return format!("waits for the {kind} of {subject}; time limits begin after it");
         }
+        let mut with_steps = state
+            .services()
+            .filter(|it| it.id == service.id || it.spec.is_step_of(&service.id));
+        if let Some(outlook) = with_steps.find_map(|it| crate::hosts::outlook(state, it)) {
+            return outlook;
+        }
         if let Some((task, due)) = steps::due(state, service) {
             return self.until(&format!("step {} runs", task.service_name), Some(due));
         }

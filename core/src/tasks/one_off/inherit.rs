@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::model::{
     Availability, Constraint, ContainerSpec, EndpointMode, HealthCheck, HealthTest, ModeKind,
     MountKind, NAMESPACE_LABEL, NodeId, OneOff, OneOffCommand, Part, Placeholder, RestartCondition,
-    RestartPolicy, Service, ServiceId, ServiceSpec, TaskSpec, template,
+    RestartPolicy, Service, ServiceId, ServiceSpec, TaskSpec, VariablePart, variable,
 };
 use crate::state::State;
 
@@ -182,14 +182,16 @@ pub(crate) fn bind_slot(text: &str, service: &Service, slot: u64) -> String {
 }
 
 fn fill(text: &str, value: impl Fn(Placeholder) -> Option<String>) -> String {
-    let parts = template(text).unwrap_or_default();
-    let has_value = |part: &Part<'_>| matches!(part, Part::Placeholder(it) if value(*it).is_some());
-    if !parts.iter().any(has_value) {
+    let parts = variable(text).unwrap_or_default();
+    let filled = |part: &VariablePart<'_>| match part {
+        VariablePart::Plain(Part::Placeholder(it)) => value(*it),
+        _ => None,
+    };
+    if parts.iter().all(|part| filled(part).is_none()) {
         return text.to_owned();
     }
-    let parts = parts.into_iter().map(|part| match part {
-        Part::Text(text) => text.replace('{', r#"{{"{"}}"#),
-        Part::Placeholder(it) => value(it).unwrap_or_else(|| format!("{{{{{}}}}}", it.name())),
-    });
-    parts.collect()
+    parts
+        .iter()
+        .map(|part| filled(part).unwrap_or_else(|| part.source()))
+        .collect()
 }

@@ -462,7 +462,8 @@ impl Update<'_> {
             let new = self.slots.iter().filter_map(|change| change.new);
             let closed = new.flat_map(|task| task.closed_ports(self.now)).next();
             let cause = closed.map(|port| format!(": {port}")).unwrap_or_default();
-            self.fail(&format!("no progress in {seconds} s{cause}"))
+            let hosts = crate::hosts::obstacle(self.state, self.service);
+            self.fail(&format!("no progress in {seconds} s{cause}{hosts}"))
         })
     }
 
@@ -538,7 +539,7 @@ fn is_new(service: &Service, task: &Task) -> bool {
 pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Timestamp> {
     let config = service.update_config();
     let status = service.update_status.as_ref()?;
-    let held_until = operations::held_until(state, service);
+    let held_until = crate::hosts::excused_until(state, service);
     if config.progress_deadline().is_zero() || held_until == Some(operations::STILL_HELD) {
         return None;
     }

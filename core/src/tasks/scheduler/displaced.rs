@@ -15,6 +15,8 @@ pub(crate) enum Displacement<'a> {
     Down(&'a str),
     Drained(&'a str),
     Constraint(&'a str),
+    /// The leader removes its host.
+    Spare(&'a str),
     /// A user gave a volume up while the node was down, and another node has the new one.
     Volume(&'a str),
     /// An operation holds one of its volumes.
@@ -28,6 +30,7 @@ impl fmt::Display for Displacement<'_> {
             Self::Removed => f.write_str("its node was removed"),
             Self::Down(name) => write!(f, "its node {name} is down"),
             Self::Drained(name) => write!(f, "its node {name} is drained"),
+            Self::Spare(name) => write!(f, "its host {name} is spare"),
             Self::Constraint(name) => write!(f, "its node {name} does not meet the constraints"),
             Self::Volume(name) => write!(f, "another node than {name} has its volume now"),
             Self::Held(operation) => {
@@ -60,6 +63,11 @@ pub(crate) fn displacement<'a>(state: &'a State, task: &Task) -> Option<Displace
         Some(Displacement::Constraint(name))
     } else if !may_run_on(state, id, task) {
         Some(Displacement::Volume(name))
+    } else if state.cluster().is_some_and(|it| it.is_spare(id))
+        && task.home.is_none()
+        && !is_work(state, task)
+    {
+        Some(Displacement::Spare(name))
     } else {
         task.moving.then_some(Displacement::Rebalance)
     }

@@ -7,6 +7,7 @@ use crate::model::{Node, Platform, RuntimeKind, Task, TaskSpec};
 use crate::rules::constraint;
 use crate::rules::placement::{self, Obstacle};
 use crate::schema;
+use crate::state::State;
 
 /// Why a node cannot run a task, in the order in which the filters run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,6 +118,14 @@ impl fmt::Display for Refusals {
 pub(super) fn lasting(node: &Node, task: &Task) -> Result<(), Refusal> {
     placement::takes(node, task)?;
     by_nature(node, &task.spec)
+}
+
+/// The same, and refuses a host that the leader is about to terminate.
+pub(super) fn staying(state: &State, node: &Node, task: &Task) -> Result<(), Refusal> {
+    if task.home.is_none() && state.cluster().is_some_and(|it| it.is_spare(&node.id)) {
+        return Err(Refusal::NotAvailable);
+    }
+    lasting(node, task)
 }
 
 /// Why a node can run no new task of a global service.

@@ -18,6 +18,7 @@ pub(crate) mod dependencies;
 mod displaced;
 mod eligible;
 mod filter;
+mod other_hosts;
 mod rank;
 mod relocation;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub(crate) use census::{FAULTY, is_recent_failure, next_forgotten_failure};
 pub(crate) use displaced::{Displacement, displacement, is_displaced, is_evicted};
 pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub use filter::{Refusal, suits};
+pub(crate) use other_hosts::{NewHost, fit_elsewhere, lacks_node};
 pub(crate) use relocation::could_take;
 pub(crate) use writers::is_awaited;
 
@@ -100,7 +102,7 @@ pub fn schedule(state: &State, now: Timestamp, seed: u64) -> Vec<Decision> {
 /// # Errors
 /// The reason why it cannot.
 pub fn admit(state: &State, node: &Node, task: &Task) -> Result<(), Refusal> {
-    filter::lasting(node, task)?;
+    filter::staying(state, node, task)?;
     if !volume::may_run_on(state, &node.id, task) {
         return Err(Refusal::Volume);
     }
@@ -134,7 +136,7 @@ pub(crate) fn fits_in_place_of(state: &State, task: &Task, old: &Task) -> bool {
     };
     let mut load = state.load(&node.id).into_owned();
     load.remove(old);
-    filter::lasting(node, task).is_ok()
+    filter::staying(state, node, task).is_ok()
         && volume::may_run_on(state, &node.id, task)
         && placement::fits(node, &load, load.of_service(&task.service), task).is_ok()
         && addresses::suffice_in_place_of(state, node, task, old)
@@ -298,7 +300,7 @@ fn candidates<'a>(
         let mut count = counts.get(&node.id).copied().unwrap_or_default();
         count.away = data.is_some_and(|place| *place != node.id);
         let path = path(&first.spec.placement, node);
-        let candidate = match filter::lasting(node, first) {
+        let candidate = match filter::staying(state, node, first) {
             Ok(()) => {
                 let load = match given.loads.remove(&node.id) {
                     Some(load) => Cow::Owned(load),

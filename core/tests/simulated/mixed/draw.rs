@@ -89,6 +89,9 @@ pub(super) fn scenario(mut random: Random) -> String {
             draw.say(&repair);
         }
     }
+    if draw.chance(30) {
+        draw.add_crowd();
+    }
     draw.text
 }
 
@@ -152,6 +155,19 @@ impl Draw {
             "deploy app:{} {flaw} |||rollback-on-failure",
             self.version
         ));
+    }
+
+    /// Lets the group grow early in the scenario, and gives it time to shrink later.
+    fn add_crowd(&mut self) {
+        let mut lines: Vec<String> = self.text.lines().map(|line| format!("{line}\n")).collect();
+        let half = lines.len() as u64 / 2;
+        let calm = format!("crowd 1\nrun {}s\n", self.random.below(80));
+        lines.insert((half + self.random.below(half)) as usize, calm);
+        lines.insert(
+            1 + self.random.below(half) as usize,
+            format!("crowd {}\n", self.nodes + 2),
+        );
+        self.text = lines.concat();
     }
 
     /// Ties the database to a node. Its data may follow.

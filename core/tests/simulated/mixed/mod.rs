@@ -48,7 +48,7 @@ const SLOW_RUNS: u64 = 200;
 const MOST_RUNS: u64 = 500;
 
 /// The further scenarios that it needed last time. They come first, which only saves time. The test prints a new list.
-const NEEDED: &[u64] = &[63, 75, 150];
+const NEEDED: &[u64] = &[75, 150, 54, 153, 60];
 
 #[test]
 fn features_and_faults_meet_and_the_promises_hold() {

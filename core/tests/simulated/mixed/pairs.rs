@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    Availability, DeploymentState, OperationKind, Service, Task, UpdateState,
+    Availability, DeploymentState, HostPhase, OperationKind, Service, Task, UpdateState,
 };
 
 use super::promises::{is_loader, step_of};
@@ -14,7 +14,11 @@ use crate::simulation::Simulation;
 
 type IsAtWork = fn(&Simulation) -> bool;
 
-const FEATURES: [(&str, IsAtWork); 13] = [
+const FEATURES: [(&str, IsAtWork); 14] = [
+    ("hosts", |it| {
+        swarmlet_core::hosts::status(&it.state)
+            .is_some_and(|it| matches!(it.phase, HostPhase::Growing | HostPhase::Shrinking))
+    }),
     ("depends", |it| {
         service(it, |one| {
             one.gate.is_some() || (one.waiting && !one.spec.depends_on.is_empty())

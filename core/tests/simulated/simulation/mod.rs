@@ -1,6 +1,7 @@
 //! A cluster in one thread: the replicated state, a leader, and an agent per node. Every step
 //! checks the invariants.
 
+mod group;
 mod log;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -55,6 +56,7 @@ pub(crate) struct Simulation {
     pub(crate) counted: Vec<Counted>,
     pub(crate) cpu: BTreeMap<TaskId, CpuUse>,
     pub(crate) elections: usize,
+    pub(crate) group: Option<group::Group>,
     /// The version of the state from which each node has its tasks.
     assigned: BTreeMap<NodeId, Version>,
     /// The first task of each image.
@@ -97,6 +99,7 @@ impl Simulation {
             counted: Vec::new(),
             cpu: BTreeMap::new(),
             elections: 0,
+            group: None,
             assigned: BTreeMap::new(),
             first_runs: BTreeMap::new(),
             random: Random::new(seed),
@@ -320,6 +323,7 @@ impl Simulation {
     /// One tick: agents act and report, then the leader decides until it has nothing to do.
     pub(crate) fn tick(&mut self) {
         self.now = self.now.after(self.tick);
+        self.group_acts();
         let reports = self.agents_act();
         self.remember(&reports);
         self.propose(reports);
@@ -417,6 +421,11 @@ impl Simulation {
             leader_for: self.leader_for(),
             counted: self.counted.clone(),
             cpu: self.cpu.clone(),
+            hosts: self
+                .group
+                .as_ref()
+                .map(|it| it.heard.clone())
+                .unwrap_or_default(),
             acks: self.acks.nodes.clone(),
             ..Heard::default()
         };

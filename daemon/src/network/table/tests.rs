@@ -33,6 +33,7 @@ fn task(number: u8, on: u128, state: NetworkTaskState, listening: &[u16]) -> Net
 
 fn own(number: u8, serving: bool, listening: &[u16]) -> (TaskId, OwnTask) {
     let task = OwnTask {
+        has_role: false,
         networks: vec![TaskNetwork {
             id: network(),
             name: "default".to_owned(),
@@ -82,6 +83,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         }],
     };
     NodeNetworks {
+        credentials: None,
         node: node(1),
         table: Some(Arc::new(table)),
         own: own.into_iter().collect(),

@@ -35,7 +35,7 @@ def serve(request):
         try:
             response = Client(moto).post("/", base_url=request.host_url, headers=list(request.headers), data=body)
         except NotImplementedError:
-            response = Response(status=500)
+            response = Response("<None/>") if b"DescribeInstanceRefreshes" in body else Response(status=500)
         print(request.headers.get("X-Amz-Target") or request.form.get("Action"), response.status_code, flush=True)
         return response
     values = metadata[request.remote_addr]
@@ -51,8 +51,9 @@ def client(service, AccessKeyId="setup", SecretAccessKey="setup", Token=None):
                         aws_secret_access_key=SecretAccessKey, aws_session_token=Token)
 
 
-def create_role(name):
-    policy = json.loads((DOCS / f"{name}-policy.json").read_text())
+def create_role(name, *others):
+    policy, *others = (json.loads((DOCS / f"{one}-policy.json").read_text()) for one in (name, *others))
+    policy["Statement"] += [statement for other in others for statement in other["Statement"]]
     # moto compares actions only, and refuses statements with resources. Unlike AWS, it wants a permission for STS.
     actions = [statement["Action"] for statement in policy["Statement"]] + ["sts:GetCallerIdentity"]
     policy["Statement"] = [{"Effect": "Allow", "Action": action, "Resource": "*"} for action in actions]
@@ -73,7 +74,7 @@ def give_role(address, role, session):
 
 
 def create_group():
-    ec2, scaling, role = client("ec2"), client("autoscaling"), create_role("host")
+    ec2, scaling, role = client("ec2"), client("autoscaling"), create_role("host", "manager")
     vpc = ec2.create_vpc(CidrBlock="10.98.0.0/16")["Vpc"]["VpcId"]
     targets = client("elbv2").create_target_group(Name=GROUP, Protocol="HTTP", Port=80, VpcId=vpc)["TargetGroups"][0]
     scaling.create_launch_configuration(LaunchConfigurationName=GROUP, ImageId="ami-1", InstanceType="t3.small")
@@ -111,6 +112,8 @@ logging.disable()
 threading.Thread(target=make_server(own, 5000, serve, threaded=True).serve_forever).start()
 create_group()
 create_document()
+client("ssm").put_parameter(Name="/prod/db", Type="SecureString", Value='{"password": "first"}')
+client("secretsmanager").create_secret(Name="prod/db", SecretBinary=b"second")
 ci = give_role(own, create_role("ci"), "job")
 settings.INITIAL_NO_AUTH_ACTION_COUNT = 0
 assert is_refused(client("iam", **ci).list_roles)

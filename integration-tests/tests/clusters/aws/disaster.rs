@@ -14,6 +14,29 @@ const USER_DATA: &str = "join --aws prod --restore-from s3://example-backups/pro
 const KEY: &str = "/swarmlet/prod/backup-key";
 
 #[test]
+fn a_new_cluster_has_backups_from_its_start_and_later_hosts_leave_the_schedule_alone() {
+    let fleet = Fleet::new(3);
+    fleet.aws.account().bucket("example-backups");
+    let join = |number| {
+        fleet.launch(number, 'a');
+        fleet.ok(number, &format!("{USER_DATA} --backup-to {BUCKET}"))
+    };
+    assert!(join(0).contains("is backed up to"));
+    assert!(fleet.aws.account().parameters.contains_key(KEY));
+    wait_until(LATER, "a backup", || {
+        Ok((!fleet.ok(0, "cluster backups ls --quiet").is_empty()).then_some(()))
+    })
+    .unwrap();
+    fleet.ok(0, "cluster update --backup-to none");
+    join(1);
+    assert!(
+        fleet
+            .ok(0, "cluster inspect")
+            .contains(r#""Backups": null"#)
+    );
+}
+
+#[test]
 fn all_hosts_are_destroyed_and_the_application_returns_with_its_data() {
     let fleet = Fleet::on(Cluster::with_programs().unwrap());
     fleet.aws.account().bucket("example-backups");

@@ -11,6 +11,9 @@ use swarmlet_integration_tests::{CLIENT, Host, Output, swarmlet_binary, wait_unt
 
 use crate::cluster::{Cluster, LATER};
 
+/// `install-prerequisites` puts moto and boto3 there.
+pub(super) const PYTHON: &str = "/var/cache/swarmlet-tests/moto/bin/python";
+pub(super) const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/aws");
 pub(super) const USER_DATA: &str = "join --aws prod";
 
 pub(super) struct Fleet {
@@ -129,6 +132,20 @@ impl Fleet {
             .collect()
     }
 
+    pub(super) fn leader(&self) -> usize {
+        let nodes = self.nodes().unwrap();
+        let leader = nodes
+            .iter()
+            .find(|node| node["ManagerStatus"] == "Leader")
+            .unwrap();
+        self.ids
+            .lock()
+            .unwrap()
+            .iter()
+            .position(|id| leader["Hostname"] == **id)
+            .unwrap()
+    }
+
     /// `node ls` on any manager.
     pub(super) fn nodes(&self) -> Result<Vec<Value>> {
         let found = self
@@ -186,6 +203,26 @@ impl Fleet {
             .unwrap()
             .code
             == Some(0)
+    }
+}
+
+impl Drop for Fleet {
+    /// Checks all calls of the test against the models of botocore.
+    fn drop(&mut self) {
+        if thread::panicking() {
+            return;
+        }
+        let file = self.host(0).namespace().directory().join("transcript");
+        std::fs::write(
+            &file,
+            Vec::from_iter(self.aws.account().transcript.clone()).join("\n"),
+        )
+        .unwrap();
+        let checked = self.cluster.hosts.client().run(
+            PYTHON,
+            &[&format!("{HERE}/models.py"), file.to_str().unwrap()],
+        );
+        eprint!("{}", checked.unwrap().success().unwrap());
     }
 }
 

@@ -6,10 +6,8 @@ use anyhow::ensure;
 use swarmlet_integration_tests::{Image, swarmlet_binary, wait_until};
 
 use super::deploy::Alias;
+use super::fleet::PYTHON;
 use crate::cluster::{Cluster, LATER};
-
-/// `install-prerequisites` puts moto there.
-const PYTHON: &str = "/var/cache/swarmlet-tests/moto/bin/python";
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/aws/account.py");
 
@@ -71,6 +69,33 @@ fn moto_accepts_the_signatures_and_the_documented_policies() {
         matches!(found[..], [only] if only.contains("hop limit is 2")),
         "{findings}"
     );
+    ok(0, "secret create --aws /prod/db --key password one");
+    ok(
+        0,
+        "secret create --aws /aws/reference/secretsmanager/prod/db two",
+    );
+    let flags = r#"--secret one --secret two --env 'A={{secret "one"}} {{secret "two"}}' --aws-role arn:aws:iam::123456789012:role/swarmlet-prod-task-web"#;
+    ok(
+        0,
+        &format!("service create --name api --constraint node.role==manager {flags} whoami"),
+    );
+    let variables = crate::cluster::script(
+        &hosts[0],
+        "docker inspect $(docker ps --quiet --filter name=api)",
+    )
+    .unwrap();
+    assert!(variables.contains("A=first second"), "{variables}");
+    assert!(
+        run(0, "cluster update --scale-hosts grow")
+            .stderr
+            .contains("swarmlet-prod up to 3 hosts")
+    );
+    ok(
+        0,
+        "service create --detach --name wide --replicas 3 --replicas-max-per-node 1 whoami",
+    );
+    logged("SetDesiredCapacity 200");
+    ok(0, "service rm wide");
     ok(2, "--via ssm:prod service update --image web:2 web");
 
     hosts[1]

@@ -1,56 +1,16 @@
 //! Every host of a cluster is replaced while clients use it.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use swarmlet_aws_fake::Target;
 use swarmlet_integration_tests::measured::{noted, within};
-use swarmlet_integration_tests::{Load, RunningLoad, wait_until};
+use swarmlet_integration_tests::wait_until;
 
+use super::balancer::Balancer;
 use super::fleet::Fleet;
-use crate::cluster::{LATER, SOON, at};
+use crate::cluster::{LATER, SOON};
 
 const ZONES: [char; 3] = ['a', 'b', 'c'];
-
-/// A load balancer that uses each host from its first good health check until its very end.
-struct Balancer<'a> {
-    fleet: &'a Fleet,
-    loads: BTreeMap<usize, RunningLoad>,
-    answered: u64,
-}
-
-impl Balancer<'_> {
-    fn register(&mut self, number: usize) {
-        let fleet = self.fleet;
-        let id = fleet.id(number);
-        assert!(fleet.aws.account().instance(&id).in_service);
-        wait_until(SOON, "a healthy target", || {
-            Ok(fleet.is_healthy(number).then_some(()))
-        })
-        .unwrap();
-        let load = Load {
-            requests: None,
-            rate: Some(20),
-            ..Load::new(at(fleet.host(number), 80), 0)
-        };
-        self.loads
-            .insert(number, load.start(fleet.cluster.hosts.client()).unwrap());
-    }
-
-    fn release(&mut self, number: usize) {
-        assert!(
-            self.fleet.is_healthy(number),
-            "a Network Load Balancer would reset the connections"
-        );
-        let report = self.loads.remove(&number).unwrap().stop().unwrap();
-        assert!(
-            report.failed() == 0 && report.answered() > 0,
-            "host {number}: {}",
-            report.to_json()
-        );
-        self.answered += report.answered();
-    }
-}
 
 #[test]
 fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request() {
@@ -70,11 +30,7 @@ fn six_instances_join_by_one_line_and_all_are_replaced_without_a_failed_request(
     fleet.start(&[(2, 'c'), (3, 'a'), (4, 'b'), (5, 'c')]);
     let manager = fleet.settled(6, "abc")[0];
     fleet.ok(manager, "service create --name ng --replicas 6 -p 80:80 --placement-pref spread=node.labels.zone whoami");
-    let mut balancer = Balancer {
-        fleet: &fleet,
-        loads: BTreeMap::new(),
-        answered: 0,
-    };
+    let mut balancer = Balancer::new(&fleet);
     (0..6).for_each(|number| balancer.register(number));
 
     let mut gone = Vec::new();

@@ -9,6 +9,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::bucket::Bucket;
+use crate::sts::{Role, Session};
 
 /// The number of the account.
 pub const ACCOUNT: &str = "123456789012";
@@ -16,6 +17,7 @@ pub const ACCOUNT: &str = "123456789012";
 /// The region of all instances.
 pub const REGION: &str = "eu-west-1";
 
+pub(crate) const GROUP: &str = "swarmlet-prod";
 pub(crate) const LIFECYCLE: &str = "autoscaling/target-lifecycle-state";
 
 /// Everything that the fake knows.
@@ -25,6 +27,16 @@ pub struct Account {
     pub instances: BTreeMap<String, Instance>,
     /// The buckets of S3, by their names.
     pub buckets: BTreeMap<String, Bucket>,
+    /// The minimum, the desired and the maximum capacity of the group.
+    pub capacity: [u32; 3],
+    /// Whether an instance refresh runs.
+    pub is_refreshing: bool,
+    /// The roles of tasks, by their names.
+    pub roles: BTreeMap<String, Role>,
+    /// By their access keys.
+    pub(crate) sessions: BTreeMap<String, Session>,
+    /// The secrets of Secrets Manager, by their names.
+    pub secrets: BTreeMap<String, String>,
     /// The parameters of SSM.
     pub parameters: BTreeMap<String, String>,
     /// The KMS key of each parameter of the type `SecureString`.
@@ -57,6 +69,8 @@ pub struct Account {
     pub ecr_password: String,
     /// The region and the action of each call that was carried out, as in `eu-west-1 ssm:GetParameter`.
     pub calls: Vec<String>,
+    /// Each distinct call but those of S3, as JSON with `action`, `target`, `input` and `answer`.
+    pub transcript: BTreeSet<String>,
 }
 
 /// An EC2 instance of the group.

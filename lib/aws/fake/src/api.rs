@@ -5,7 +5,8 @@ use std::time::Instant;
 use base64::prelude::*;
 use serde_json::{Value, json};
 
-use crate::account::{Account, Invocation, LIFECYCLE, Target};
+use crate::account::{Account, Invocation};
+use crate::group::DELETED;
 
 const DOCUMENT: &str = include_str!("../../../../docs/aws/deploy-document.json");
 
@@ -14,10 +15,8 @@ const RESTORE_POLICY: &str = include_str!("../../../../docs/aws/restore-policy.j
 /// The KMS key of a `SecureString` that names none.
 const DEFAULT_KEY: &str = "alias/aws/ssm";
 
-const DELETED: &str = "arn:deleted";
-
 /// The body, or an error code.
-type Answer = Result<String, &'static str>;
+pub(crate) type Answer = Result<String, &'static str>;
 
 impl Account {
     pub(crate) fn carry_out(&mut self, action: &str, caller: &str, input: &Value) -> Answer {
@@ -28,14 +27,17 @@ impl Account {
                 self.ssm(action, input).map(|answer| answer.to_string())
             }
             ("autoscaling", action) => self.group(action, input),
-            (_, "GetCallerIdentity") => {
-                let instance = &self.instances[caller];
-                let arn = format!(
-                    "arn:aws:sts::{}:assumed-role/{}/{caller}",
-                    instance.account, instance.role
-                );
-                xml(&[("GetCallerIdentityResult/Arn", &arn)])
+            (_, "GetCallerIdentity") => self.identity(caller),
+            (_, "AssumeRole") => self.assume_role(caller, input),
+            (_, "GetSecretValue") => {
+                let name = text("SecretId")?
+                    .rsplit(':')
+                    .next()
+                    .unwrap()
+                    .trim_end_matches("-AbCdEf");
+                Ok(json!({"SecretString": self.secrets.get(name).ok_or("ResourceNotFoundException")?}).to_string())
             }
+            (_, "SendSSHPublicKey") => Ok(json!({"Success": true}).to_string()),
             (_, "GetAuthorizationToken") => {
                 let token = BASE64_STANDARD.encode(format!("AWS:{}", self.ecr_password));
                 let end = self.now().unix_timestamp() + 12 * 3600;
@@ -86,57 +88,6 @@ impl Account {
             (_, "DescribeTargetHealth") => {
                 let state = format!("{:?}", self.target(text("Targets.member.1.Id")?));
                 xml(&[("TargetHealth/State", &state.to_lowercase())])
-            }
-            _ => Err("InvalidAction"),
-        }
-    }
-
-    fn group(&mut self, action: &str, input: &Value) -> Answer {
-        let (check, hook) = if self.misconfigured {
-            ("ELB", "other")
-        } else {
-            ("EC2", "swarmlet")
-        };
-        match action {
-            "DescribeAutoScalingInstances" => xml(&[("AutoScalingGroupName", "swarmlet-prod")]),
-            "DescribeAutoScalingGroups" => {
-                let mut fields = vec![("HealthCheckType", check)];
-                if self.deleted_target_group {
-                    fields.push(("TargetGroupARNs/member", DELETED));
-                }
-                fields.push(("TargetGroupARNs/member", "arn:web"));
-                xml(&fields)
-            }
-            "DescribeLifecycleHooks" => xml(&[
-                ("LifecycleHookName", hook),
-                ("LifecycleHookName", "swarmlet-join"),
-            ]),
-            "CompleteLifecycleAction" if input["LifecycleHookName"] == "swarmlet-join" => {
-                self.instance(input["InstanceId"].as_str().unwrap())
-                    .in_service = true;
-                xml(&[])
-            }
-            "RecordLifecycleActionHeartbeat" => {
-                let instance = self.instance(input["InstanceId"].as_str().unwrap());
-                match instance.metadata[LIFECYCLE] == "Terminated"
-                    && input["LifecycleHookName"] == hook
-                {
-                    true => xml(&[]),
-                    false => Err("ValidationError"),
-                }
-            }
-            "CompleteLifecycleAction" => {
-                let id = input["InstanceId"].as_str().unwrap();
-                let waits = self.target(id) == Target::Unused
-                    && self.instances[id].metadata[LIFECYCLE] == "Terminated";
-                if !waits
-                    || input["LifecycleHookName"] != hook
-                    || input["LifecycleActionResult"] != "CONTINUE"
-                {
-                    return Err("ValidationError");
-                }
-                self.instance(id).completed = true;
-                xml(&[])
             }
             _ => Err("InvalidAction"),
         }
@@ -217,7 +168,7 @@ impl Account {
                 Ok(json!({"Parameter": {"Value": "encrypted"}}))
             }
             "GetParameter" => {
-                let name = text("/Name")?;
+                let name = text("/Name")?.rsplit(":parameter").next().unwrap();
                 let value = self.parameters.get(name).ok_or("ParameterNotFound")?;
                 let written_s = self.written_s.get(name).unwrap_or(&0);
                 Ok(json!({"Parameter": {"Value": value, "LastModifiedDate": written_s}}))
@@ -243,7 +194,17 @@ impl Account {
                     result: None,
                     visible: false,
                 });
-                Ok(json!({"Command": {"CommandId": (self.invocations.len() - 1).to_string()}}))
+                Ok(json!({"Command": {"CommandId": format!("{:036}", self.invocations.len() - 1)}}))
+            }
+            "StartSession" => {
+                let instance = self
+                    .instances
+                    .get(text("/Target")?)
+                    .filter(|it| !it.terminated)
+                    .ok_or("TargetNotConnected")?;
+                Ok(
+                    json!({"SessionId": "admin-1", "TokenValue": "token", "StreamUrl": instance.metadata["local-ipv4"]}),
+                )
             }
             "CancelCommand" => Ok(json!({})),
             "GetCommandInvocation" => {
@@ -271,7 +232,7 @@ impl Account {
     }
 }
 
-fn xml(values: &[(&str, &str)]) -> Answer {
+pub(crate) fn xml(values: &[(&str, &str)]) -> Answer {
     let element = |(path, text): &(&str, &str)| {
         path.rsplit('/').fold((*text).to_owned(), |inner, name| {
             format!("<{name}>{inner}</{name}>")

@@ -12,9 +12,6 @@ use time::macros::format_description;
 use crate::Shared;
 use crate::account::Account;
 
-const HOST_POLICY: &str = include_str!("../../../../docs/aws/host-policy.json");
-const CI_POLICY: &str = include_str!("../../../../docs/aws/ci-policy.json");
-
 /// How far the time of a signature may be off.
 const TOLERANCE: time::Duration = time::Duration::minutes(5);
 
@@ -65,16 +62,18 @@ fn answer(
         None => (form["Action"].as_str(), form.clone()),
     };
     let action = format!("{service}:{}", name.unwrap());
-    let policy = if key == "CI" { CI_POLICY } else { HOST_POLICY };
-    if service != "sts"
-        && (!policy.contains(&format!("\"{action}\"")) || account.denied.contains(action.as_str()))
-    {
+    let caller = key.replace("ASIA", "i-");
+    if !account.permits(&caller, &action, region, &input) {
         return Err((403, "AccessDenied"));
     }
     account.calls.push(format!("{region} {action}"));
-    account
-        .carry_out(&action, &key.replace("ASIA", "i-"), &input)
-        .map_err(|code| (400, code))
+    let answer = account.carry_out(&action, &caller, &input);
+    let target = headers.get("x-amz-target").map(|it| it.to_str().unwrap());
+    account.transcript.insert(
+        json!({"action": action, "target": target, "input": input, "answer": answer.as_ref().ok()})
+            .to_string(),
+    );
+    answer.map_err(|code| (400, code))
 }
 
 /// The value of the header `Date`.

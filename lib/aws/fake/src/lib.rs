@@ -1,7 +1,7 @@
 //! A fake of AWS for tests: the metadata service of each instance, and the calls that swarmlet makes.
 //!
 //! It has what moto lacks: notices, targets that take time, lifecycle hooks, throttling and another clock. It checks
-//! signatures with its own code, and actions against the policies in docs/aws. It must not know the client.
+//! signatures with its own code, and actions and resources against the policies in docs/aws. It must not know the client.
 //!
 //! Start reading at [`Account`], which tests change directly.
 
@@ -11,8 +11,11 @@ mod account;
 mod api;
 mod bucket;
 mod gate;
+mod group;
 mod metadata;
+mod policy;
 mod s3;
+mod sts;
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,6 +27,7 @@ use tokio::sync::oneshot;
 
 pub use account::{ACCOUNT, Account, Instance, Invocation, REGION, Target};
 pub use bucket::{Bucket, Fault};
+pub use sts::Role;
 
 type Shared = Arc<Mutex<Account>>;
 
@@ -73,7 +77,8 @@ impl FakeAws {
     }
 
     /// The endpoint of all APIs. `URL/INSTANCE` is the metadata service of an instance, and `URL/ci` has the credentials
-    /// of a CI job. S3 also accepts the permanent key `AKIA` with the secret `secret/AKIA`.
+    /// of a CI job. S3 also accepts the permanent key `AKIA` with the secret `secret/AKIA`. The keys `AKIAADMIN` and
+    /// `AKIACI` have the policies for administrators and for CI.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url

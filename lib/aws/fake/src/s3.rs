@@ -105,7 +105,16 @@ fn answer(account: &mut Account, call: &Call, path: &str) -> Answer {
     let lacks = |action: &str| {
         !POLICY.contains(&format!("\"{action}\"")) || account.denied.contains(action)
     };
-    if lacks(action) {
+    // Other buckets stand for those with a policy of the user's own.
+    let resource = format!("arn:aws:s3:::{}/{}", call.bucket, call.key);
+    let is_outside = call.bucket == "example-backups"
+        && !crate::policy::allows(
+            POLICY,
+            action,
+            resource.trim_end_matches('/'),
+            &serde_json::Value::Null,
+        );
+    if lacks(action) || is_outside {
         return Err((403, "AccessDenied"));
     }
     let of_kms = match name {

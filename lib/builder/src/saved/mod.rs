@@ -45,6 +45,11 @@ pub enum ImageError {
         "the engine has not exported layer {0}: remove the image and its base image from the engine, then pull or build it again"
     )]
     Missing(Digest),
+    /// The containerd store leaves out all blobs of an image if it lacks one.
+    #[error(
+        "the engine has not exported the data of the image: remove the image and its base image from the engine, then pull or build it again"
+    )]
+    Hollow,
     /// A temporary file cannot be written.
     #[error(
         "cannot write a temporary file: {0}: free some space, or set TMPDIR to another directory"
@@ -208,6 +213,13 @@ impl Saved {
             }
         }
         match images.is_empty() {
+            true if configs
+                .iter()
+                .chain(&seen)
+                .any(|path| self.open(path).is_none()) =>
+            {
+                Err(ImageError::Hollow)
+            }
             true => Err(damaged("it describes no image")),
             false => Ok(images),
         }

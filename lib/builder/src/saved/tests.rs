@@ -110,6 +110,13 @@ fn the_containerd_store_has_compressed_layers_and_holes() {
 }
 
 #[test]
+fn a_manifest_without_its_configuration_gets_the_advice_for_missing_data() {
+    let mut files = old_layout();
+    files.remove(3);
+    assert!(shown(&archive(&files)).ends_with("then pull or build it again"));
+}
+
+#[test]
 fn damage_is_found() {
     let changed = |position: usize, data: &[u8]| {
         let mut files = old_layout();

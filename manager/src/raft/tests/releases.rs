@@ -36,6 +36,7 @@ const NOT_RECORDED: &[&str] = &[
     "RaiseSchema",
     "RetireFile",
     // These need EC2.
+    "ScaleHosts",
     "SetInstance",
     "SetNotice",
 ];

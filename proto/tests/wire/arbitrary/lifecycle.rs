@@ -5,7 +5,8 @@ use proptest::option;
 use proptest::prelude::*;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    Autoscale, Availability, AwsTrust, Lifecycle, Notice, NoticeKind, Scaling,
+    Autoscale, Availability, AwsTrust, HostPhase, HostScaling, Lifecycle, Notice, NoticeKind,
+    ScaleHosts, Scaling,
 };
 
 use super::{node_id, one_of, role, service_id, text, timestamp, version};
@@ -107,4 +108,32 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
             })
             .boxed(),
     ]
+}
+
+pub(super) fn scale_hosts() -> impl Strategy<Value = Option<ScaleHosts>> {
+    option::of(proptest::sample::select(vec![
+        ScaleHosts::Grow,
+        ScaleHosts::Both,
+    ]))
+}
+
+pub(super) fn host_scaling() -> impl Strategy<Value = Option<HostScaling>> {
+    use HostPhase::{Growing, Refused, Shrinking, Steady, Stuck};
+    let phase = proptest::sample::select(vec![Steady, Growing, Stuck, Shrinking, Refused]);
+    let parts = (
+        phase,
+        any::<u32>(),
+        option::of(node_id()),
+        text(),
+        timestamp(),
+    );
+    option::of(
+        parts.prop_map(|(phase, capacity, leaving, reason, since)| HostScaling {
+            phase,
+            capacity,
+            leaving,
+            reason,
+            since,
+        }),
+    )
 }

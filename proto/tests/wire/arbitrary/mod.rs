@@ -223,6 +223,7 @@ fn task_status() -> impl Strategy<Value = TaskStatus> {
                 ContainerStatus {
                     image_volumes: vec![id.clone(); unbound.len()],
                     sidecars: Vec::from_iter(ejected.then(|| SidecarStatus {
+                        has_image_volumes: true,
                         name: format!("name of {id}"),
                         id: id.clone(),
                         pid,
@@ -337,12 +338,19 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
 }
 
 fn cluster_spec() -> impl Strategy<Value = ClusterSpec> {
-    let seats = (any::<u32>(), lifecycle::trust());
+    let seats = (
+        any::<u32>(),
+        lifecycle::trust(),
+        lifecycle::scale_hosts(),
+        option::of(duration()),
+    );
     (any::<u32>(), duration(), duration(), subnet(), seats).prop_map(
         |(task_history_limit, node_unknown_after, node_replace_delay, address_pool, seats)| {
             ClusterSpec {
                 managers: seats.0,
                 aws: seats.1,
+                scale_hosts: seats.2,
+                shrink_after: seats.3,
                 task_history_limit,
                 node_unknown_after,
                 node_replace_delay,
@@ -371,6 +379,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
         any::<u64>(),
         (any::<u64>(), any::<bool>(), restoration::returning()),
         option::of(restoration::backup_key()),
+        lifecycle::host_scaling(),
     )
         .prop_map(
             |(
@@ -385,6 +394,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 next_raft_id,
                 (incarnation, is_backup_key_shown, returning),
                 backup_key,
+                host_scaling,
             )| Cluster {
                 id: ClusterId::from_random(id),
                 version,
@@ -398,6 +408,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
                 incarnation,
                 is_backup_key_shown,
                 removals: incarnation / 3,
+                host_scaling,
                 backup_key,
                 returning,
             },

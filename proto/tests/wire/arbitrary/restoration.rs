@@ -37,6 +37,9 @@ pub(super) fn commands() -> Vec<BoxedStrategy<Command>> {
         Just(Command::ShowBackupKey).boxed(),
         backup_key().prop_map(Command::ReplaceBackupKey).boxed(),
         restore.boxed(),
+        (version(), lifecycle::host_scaling())
+            .prop_map(|(expected, scaling)| Command::ScaleHosts { expected, scaling })
+            .boxed(),
         operation::backup_note()
             .prop_map(|it| Command::NoteBackup(Box::new(it)))
             .boxed(),

@@ -27,7 +27,16 @@ impl Player {
     fn stop_faults(&mut self) {
         self.simulation.disturbance = None;
         self.simulation.cpu.clear();
-        for node in self.simulation.state.clone().nodes() {
+        if self.simulation.group.is_some() {
+            self.say("crowd 1");
+        }
+        for node in self
+            .simulation
+            .state
+            .clone()
+            .nodes()
+            .filter(|it| it.noticed().is_none())
+        {
             self.say(&format!("return {}", node.description.hostname));
             self.say(&format!("active {}", node.description.hostname));
         }

@@ -10,6 +10,7 @@
 //! backup|restore|restore-dump VOLUME SECONDSs · move VOLUME NODE SECONDSs · backups-every SECONDSs SECONDSs
 //!                                                          the last time is that of the copy
 //! drain|active|lose|power-off|return|destroy NODE          the containers of a lost node keep running
+//! crowd N                                                  so many tasks outside the stack need a host each
 //! leader-change · no-leader SECONDSs · next-decision cut|late N
 //! ```
 //!
@@ -23,6 +24,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use swarmlet_core::command::Command;
 use swarmlet_core::model::NodeId;
 use swarmlet_core::operations::{plan_backup, plan_move, plan_restore};
 
@@ -33,7 +35,7 @@ use super::stack::{self, Stack};
 use super::traffic;
 use crate::disturbed::{Disturbance, Kind};
 use crate::objects;
-use crate::options::seconds;
+use crate::options::{self, seconds};
 use crate::scenarios::change_node;
 use crate::simulation::Simulation;
 
@@ -127,6 +129,7 @@ impl Player {
                 self.copier
                     .schedule(simulation, seconds(interval), seconds(time))?
             }
+            ["crowd", replicas] => crowd(simulation, replicas)?,
             ["leader-change"] => simulation.change_leader(),
             ["no-leader", time] => {
                 for _ in 0..ticks(seconds(time)) {
@@ -199,6 +202,23 @@ fn cluster(line: &str) -> Simulation {
         agent.stop_time = value("stop-time=").map_or(Duration::ZERO, seconds);
     }
     simulation
+}
+
+/// The first call lets the number of hosts follow the tasks.
+fn crowd(simulation: &mut Simulation, replicas: &str) -> Result<()> {
+    let spec = options::service(
+        simulation,
+        "crowd",
+        &["cpus=3", &format!("replicas={replicas}")],
+    );
+    if simulation.group.is_some() {
+        simulation.update("crowd", |it| it.mode = spec.mode)?;
+        return Ok(());
+    }
+    simulation.scale_hosts(3);
+    let (id, spec) = (simulation.service_id(), Box::new(spec));
+    simulation.user(Command::CreateService { id, spec })?;
+    Ok(())
 }
 
 fn change_host(simulation: &mut Simulation, id: &NodeId, word: &str) -> Result<()> {

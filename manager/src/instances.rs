@@ -1,4 +1,4 @@
-//! The leader's calls to AWS, in a cluster created by `join --aws`. No other work waits for these calls.
+//! In a cluster of `join --aws`, the leader publishes the managers and finds terminated hosts. No other work waits for this.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
