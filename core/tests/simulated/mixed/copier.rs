@@ -8,11 +8,13 @@ use anyhow::Result;
 use swarmlet_core::backup_schedule::{self, Due, Settings};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
-    GoodBackup, Location, Operation, OperationAction as Action, OperationId,
-    OperationPhase as Phase, Timestamp,
+    GoodBackup, Location, NodeId, Operation, OperationAction as Action, OperationId,
+    OperationPhase as Phase, ReportedVolume, Timestamp, VolumeList,
 };
 use swarmlet_core::operations::loader::{self, Loader};
 use swarmlet_core::operations::{self, Errand, LEASE, Plan};
+use swarmlet_core::state::State;
+use swarmlet_core::volumes;
 
 use crate::simulation::Simulation;
 
@@ -122,18 +124,25 @@ impl Copier {
             steps.extend(action.map(|action| operation.step(action)));
         }
         let errands = operations::errands(state);
-        for (operation, _, errand) in errands.filter(|(_, node, _)| simulation.is_connected(node)) {
+        let mut reports = Vec::new();
+        for (operation, node, errand) in
+            errands.filter(|(_, node, _)| simulation.is_connected(node))
+        {
             let mut step = operation.step(Action::Tidy);
             if errand == Errand::Install {
                 let identity = |name: &String| (name.clone(), operation.id.to_string());
                 step.action = Action::Succeed;
                 step.identities = operation.volumes.iter().map(identity).collect();
+                reports.extend(report_installed(state, node, operation));
             }
             steps.push(step);
         }
         for step in steps {
             // A late decision of the leader may have ended the operation.
             drop(simulation.user(Command::StepOperation(step)));
+        }
+        for report in reports {
+            drop(simulation.user(report));
         }
         self.follow_schedule(simulation, now);
     }
@@ -225,4 +234,20 @@ fn drive(
         Phase::Installing | Phase::Succeeded | Phase::Failed => None,
         _ => (now.since(operation.renewed_at) >= LEASE / 3).then_some(Action::Renew),
     }
+}
+
+/// `None` for a node that does not report volumes. Only the new hosts of a group do.
+fn report_installed(state: &State, node: &NodeId, operation: &Operation) -> Option<Command> {
+    let mut volumes = state.node_volumes(node)?.volumes.clone();
+    volumes.retain(|it| !operation.volumes.contains(&it.name));
+    volumes.extend(operation.volumes.iter().map(|name| ReportedVolume {
+        name: name.clone(),
+        identity: operation.id.to_string(),
+        ..ReportedVolume::default()
+    }));
+    let list = VolumeList {
+        volumes,
+        ..VolumeList::default()
+    };
+    volumes::report(state, node, &list)
 }

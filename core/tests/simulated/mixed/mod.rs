@@ -157,6 +157,23 @@ fn an_idle_leader_deletes_a_failure_that_is_no_longer_recent() {
     assert_eq!(play(scenario, Trace::Off).breaches, []);
 }
 
+#[test]
+fn a_lost_volume_is_restored_on_a_host_that_the_group_has_added() {
+    let scenario = "
+        cluster 4 seed=54647
+        crowd 6
+        file db volume=data:/data
+        file migrate
+        file web
+        file worker
+        file cron
+        deploy app:1
+        lose n4
+        run 71s
+        restore data 15s";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }
