@@ -115,7 +115,7 @@ pub(super) fn lasting(state: &State, group: &HostGroup, now: Timestamp) -> Optio
         .map(|task| task.service_name.as_str())
         .collect();
     let cause = format!("tasks of {} lack room", Vec::from_iter(services).join(", "));
-    // Further hosts would be no better than one that has come in vain.
+    // If a new host cannot run the task, more hosts of the same kind cannot either.
     let is_useless = |node: &Node, task: &Task| {
         group.has(node)
             && node.created_at > task.created_at
