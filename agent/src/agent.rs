@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
-use swarmlet_core::model::{ClusterId, NodeId, NodeProblem, Place, Resources};
+use swarmlet_core::model::{ClusterId, NodeId, NodeProblem, Place, Resources, Task};
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::IdentityStore;
 use tokio::sync::{Mutex, watch};
@@ -42,6 +42,7 @@ use crate::routing::{Router, SinkReport, TableSink};
 use crate::runtime::{Runtime, Scope, plain_files};
 use crate::session::{Farewell, Session, followed_by};
 use crate::store::{Kept, Store, StoreError};
+use crate::task_use;
 use crate::worker::{Worker, WorkerHandle};
 
 /// Time limit for leaving the cluster. Users choose the grace periods of their services, which may be longer, but a
@@ -169,6 +170,7 @@ fn streams(
     identities: &IdentityStore,
     runtime: &Arc<dyn Runtime>,
     scope: &Scope,
+    sink: &Arc<dyn TableSink>,
     stop: &CancellationToken,
 ) -> (Publisher, Executor, Carrier) {
     let parts = || {
@@ -180,7 +182,7 @@ fn streams(
         )
     };
     let (identities, runtime, scope, stop) = parts();
-    let publisher = Publisher::new(identities, runtime, scope, stop);
+    let publisher = Publisher::new(identities, runtime, scope, sink.clone(), stop);
     let (identities, runtime, scope, stop) = parts();
     let executor = Executor::new(identities, runtime, scope, stop);
     let (identities, runtime, scope, stop) = parts();
@@ -256,14 +258,16 @@ impl Agent {
         let table = kept.table.and_then(|table| vault.open_table(table));
         let (tables, table) = watch::channel(table.map(Arc::new));
         let (to_session, reports) = watch::channel(SinkReport::default());
-        let router = config.router(&store, (vault, table.borrow().clone()), sink, &handle);
+        let stored = (vault, table.borrow().clone());
+        let router = config.router(&store, stored, sink.clone(), &handle);
         let stop = CancellationToken::new();
         let farewell = Farewell::default();
-        let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &stop);
+        let (publisher, executor, carrier) = streams(&identities, &runtime, &scope, &sink, &stop);
         let cleaner = Cleaner::new(&runtime, &scope, &identities, &connected);
         let credentials = Credentials::new(&scope, &identities, &connected, &store, &suggested);
         let session = Session {
             agent: random(),
+            sink,
             publisher,
             executor,
             carrier,
@@ -351,6 +355,27 @@ impl Agent {
         let tasks = load(self.store.clone()).await.tasks;
         let wanted = tasks.iter().filter(|task| task.is_member());
         wanted.flat_map(|task| task.volumes()).collect()
+    }
+
+    /// Each running [part](Task::parts) of a task, with its CPU time and its bytes of memory. It needs no manager.
+    pub async fn usage(&self) -> Vec<(Task, Duration, u64)> {
+        let (store, runtime) = (self.store.clone(), self.runtime.kind());
+        let read = move || {
+            let tasks = store.tasks();
+            let running = tasks
+                .iter()
+                .flat_map(|task| task_use::running(&task.id, &task.status));
+            let readings = task_use::Readings::take(runtime, running.collect());
+            let parts = tasks.iter().flat_map(Task::parts);
+            parts
+                .filter_map(|part| {
+                    readings
+                        .of(&part.id)
+                        .map(|(cpu, memory)| (part, cpu, memory))
+                })
+                .collect()
+        };
+        tokio::task::spawn_blocking(read).await.unwrap_or_default()
     }
 
     /// Has the blobs that only this node holds copied to other nodes, before it leaves. Returns the number of those that

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::Connection;
+use crate::kept_logs::KeptLogs;
 use crate::runtime::{Runtime, RuntimeError, Scope};
 
 /// Pause between two rounds. A round lists the engine's containers, and asks the leader once.
@@ -26,6 +27,9 @@ const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How long an answer counts. An engine may need many seconds to remove one image.
 const ANSWER_LIFE: Duration = Duration::from_secs(10);
+
+/// Pause between two searches for kept logs that have expired. They live for days.
+const LOG_INTERVAL: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Cleaner {
     runtime: Arc<dyn Runtime>,
@@ -66,8 +70,16 @@ impl Cleaner {
                 };
             }
         };
+        let expiry = async {
+            loop {
+                sleep(LOG_INTERVAL).await;
+                let logs = KeptLogs::of(&self.scope);
+                tokio::task::spawn_blocking(move || logs.prune());
+            }
+        };
         tokio::select! {
             () = stop.cancelled() => {}
+            () = expiry => {}
             () = rounds => {}
         }
     }

@@ -32,8 +32,8 @@ use crate::runtime::exec::{ExecCommand, ExecProcess, Execution, TerminalSize, Wr
 use crate::runtime::log::LogStream;
 use crate::runtime::{Runtime, RuntimeError, Scope};
 
-/// Maximum number of concurrent commands. Each needs a connection to the manager and one to the engine.
-const MAX_COMMANDS: usize = 128;
+/// Maximum number of concurrent commands and forwarded connections. Each needs two descriptors.
+const MAX_COMMANDS: usize = 256;
 
 /// Maximum number of messages that wait for the manager.
 const WAITING: usize = 4;
@@ -110,6 +110,11 @@ impl Executor {
             }
             Some(v1::exec_input::Kind::Copy(task)) => {
                 copier::run(runtime, scope, task, &mut input, &output)
+                    .map(Ok)
+                    .boxed()
+            }
+            Some(v1::exec_input::Kind::Forward(request)) => {
+                crate::forwarder::run(runtime, scope, request, &mut input, &output)
                     .map(Ok)
                     .boxed()
             }

@@ -7,6 +7,7 @@
 
 mod outbox;
 mod reading;
+mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +15,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarmlet_core::model::{Role, TaskId};
+use swarmlet_core::logs::kept::Selection;
+use swarmlet_core::model::{Role, TaskId, Timestamp};
 use swarmlet_proto::transport::{IdentityStore, channel};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::logs_client::LogsClient;
@@ -23,6 +25,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::Calls;
+use crate::kept_logs::KeptLogs;
+use crate::routing::TableSink;
 use crate::runtime::log::LogQuery;
 use crate::runtime::{Runtime, Scope};
 use outbox::Outbox;
@@ -44,6 +48,7 @@ pub(crate) struct Publisher {
     identities: IdentityStore,
     runtime: Arc<dyn Runtime>,
     scope: Arc<Scope>,
+    sink: Arc<dyn TableSink>,
     calls: Calls,
 }
 
@@ -59,12 +64,14 @@ impl Publisher {
         identities: IdentityStore,
         runtime: Arc<dyn Runtime>,
         scope: Scope,
+        sink: Arc<dyn TableSink>,
         stop: CancellationToken,
     ) -> Self {
         Self {
             identities,
             runtime,
             scope: Arc::new(scope),
+            sink,
             calls: Calls::new(MAX_READERS, stop),
         }
     }
@@ -77,22 +84,61 @@ impl Publisher {
         };
         let publisher = self.clone();
         let call = async move {
-            publisher.publish(address, request.ticket, wanted).await;
+            publisher.publish(address, request, wanted).await;
         };
         if !self.calls.start(call) {
             tracing::warn!("logs refused: {MAX_READERS} readers are already connected");
         }
     }
 
-    async fn publish(&self, address: SocketAddr, ticket: String, wanted: Vec<Wanted>) {
+    async fn read(
+        &self,
+        request: v1::LogsWanted,
+        wanted: Vec<Wanted>,
+        outbox: &mut Outbox,
+    ) -> Result<(), outbox::Closed> {
+        let query = query(&request);
+        if let Some(filter) = request.requests {
+            let of = |it: Wanted| {
+                (
+                    it.task,
+                    sources::requests(self.sink.clone(), filter.clone(), it.query),
+                )
+            };
+            return reading::read(wanted.into_iter().map(of).collect(), &query, outbox).await;
+        }
+        let v1::KeptSelection { services, removed } = request.kept.unwrap_or_default();
+        let services = services
+            .into_iter()
+            .map(|(name, at)| (name, Timestamp(at)))
+            .collect();
+        let (files, tasks, limits) = (KeptLogs::of(&self.scope), wanted.clone(), query.clone());
+        let find = move || sources::kept(&files, &tasks, &Selection { services, removed }, &limits);
+        let mut kept = tokio::task::spawn_blocking(find).await.unwrap_or_default();
+        let mut logs = Vec::new();
+        for Wanted { task, query } in wanted {
+            let mut lines = self.runtime.logs(&self.scope, &task, query.clone());
+            if let Some((_, earlier)) = kept.remove(&task) {
+                lines = sources::joined(earlier, lines, &query);
+            }
+            logs.push((task, lines));
+        }
+        for (task, (source, lines)) in kept {
+            outbox.kept(source).await?;
+            logs.push((task, lines));
+        }
+        reading::read(logs, &query, outbox).await
+    }
+
+    async fn publish(&self, address: SocketAddr, request: v1::LogsWanted, wanted: Vec<Wanted>) {
         let mut client = LogsClient::new(channel(address, &self.identities, Role::Manager));
         let (sender, messages) = mpsc::channel(WAITING);
         let answer = client.publish_logs(ReceiverStream::new(messages));
         tokio::pin!(answer);
         let read = async {
             let mut outbox = Outbox::new(sender);
-            outbox.ticket(ticket).await?;
-            reading::read(&*self.runtime, &self.scope, wanted, &mut outbox).await
+            outbox.ticket(request.ticket.clone()).await?;
+            self.read(request, wanted, &mut outbox).await
         };
         let ended = tokio::select! {
             // The user or the manager has stopped reading.
@@ -109,18 +155,32 @@ impl Publisher {
     }
 }
 
+fn query(request: &v1::LogsWanted) -> LogQuery {
+    let v1::LogQuery {
+        follow,
+        since_ns,
+        until_ns,
+        tail,
+        details,
+    } = request.query.unwrap_or_default();
+    LogQuery {
+        follow,
+        since_ns,
+        until_ns: (until_ns > 0).then_some(until_ns),
+        tail,
+        details,
+    }
+}
+
 /// Returns what is requested for each task; `None` if the request is invalid.
 fn wanted(request: &v1::LogsWanted) -> Option<Vec<Wanted>> {
-    let query = request.query.unwrap_or_default();
     let wanted = request.tasks.iter().map(|log| {
         Some(Wanted {
             task: TaskId::parse(&log.task_id).ok()?,
             query: LogQuery {
-                follow: query.follow,
                 since_ns: log.since_ns,
-                until_ns: (query.until_ns > 0).then_some(query.until_ns),
                 tail: log.tail,
-                details: query.details,
+                ..query(request)
             },
         })
     });

@@ -12,6 +12,8 @@ use swarmlet_core::endpoints::{
 };
 use swarmlet_core::model::{LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, TaskId};
 use swarmlet_core::release::Counted;
+use swarmlet_core::usage::Traffic;
+use swarmlet_proto::v1;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +21,7 @@ use crate::alarm::{Alarm, Duty};
 pub use crate::bound::reachable;
 use crate::cause::chain;
 use crate::files::Vault;
+use crate::runtime::log::{LogLine, LogQuery};
 use crate::store::Store;
 use crate::worker::{LocalEndpoints, WorkerHandle};
 
@@ -30,6 +33,20 @@ pub trait TableSink: Send + Sync {
 
     /// The balancer's reports.
     fn reports(&self) -> watch::Receiver<SinkReport>;
+
+    /// The clients of each service since the balancer's start; `None` if the balancer does not tell.
+    fn traffic(&self) -> BoxFuture<'_, Option<BTreeMap<String, Traffic>>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// The balancer's latest HTTP requests, one line each.
+    fn requests(
+        &self,
+        _filter: v1::RequestFilter,
+        _query: LogQuery,
+    ) -> BoxFuture<'_, Result<Vec<LogLine>, SinkError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 }
 
 /// The sink did not accept a table. The table is offered again until it does.

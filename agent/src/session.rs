@@ -40,7 +40,7 @@ use self::description::{describe_network, redescribe};
 pub(crate) use self::farewell::Farewell;
 use self::link::{Link, SessionError};
 use self::order::{BACKOFF, jittered, order};
-use self::serve::{send_cpu, send_heartbeats};
+use self::serve::{send_heartbeats, send_usage};
 use self::volumes::send_volumes;
 use crate::bulk::Carrier;
 use crate::cause::chain;
@@ -100,6 +100,7 @@ pub(crate) struct Session {
     pub(crate) volumes: watch::Sender<volumes::Wanted>,
     /// Sends logs to managers that request them.
     pub(crate) publisher: Publisher,
+    pub(crate) sink: Arc<dyn crate::TableSink>,
     pub(crate) executor: Executor,
     pub(crate) carrier: Carrier,
     pub(crate) farewell: Farewell,
@@ -238,8 +239,13 @@ impl Session {
                     description,
                 );
                 let farewell = self.farewell.wanted.clone();
-                let measuring =
-                    send_cpu(&link, self.runtime.kind(), self.statuses.clone(), &farewell);
+                let measuring = send_usage(
+                    &link,
+                    self.runtime.kind(),
+                    self.sink.clone(),
+                    self.statuses.clone(),
+                    &farewell,
+                );
                 self.volumes.send_replace(volumes::Wanted::default());
                 let listing = send_volumes(
                     &link,

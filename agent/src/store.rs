@@ -123,7 +123,7 @@ impl Store {
 
     pub(crate) fn load(&self) -> Kept {
         Kept {
-            tasks: self.read(ASSIGNMENTS, decode_tasks).unwrap_or_default(),
+            tasks: self.tasks(),
             table: self.read(TABLE, decode_table),
             managers: self.managers(),
             incarnation: self
@@ -131,6 +131,10 @@ impl Store {
                 .unwrap_or_default(),
             ports: self.read(PORTS, decode_ports).unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn tasks(&self) -> Vec<Task> {
+        self.read(ASSIGNMENTS, decode_tasks).unwrap_or_default()
     }
 
     /// Returns the managers of the last session.

@@ -25,6 +25,7 @@ use swarmlet_proto::v1::local_client::LocalClient;
 use swarmlet_proto::v1::logs_client::LogsClient;
 use swarmlet_proto::v1::notifications_client::NotificationsClient;
 use swarmlet_proto::v1::releases_client::ReleasesClient;
+use swarmlet_proto::v1::usage_client::UsageClient;
 use swarmlet_proto::v1::volume_data_client::VolumeDataClient;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
@@ -168,6 +169,11 @@ impl Client {
     /// Client for the events of the cluster.
     pub(crate) fn events(&self) -> EventsClient<Channel> {
         EventsClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_LIMIT_BYTES)
+    }
+
+    /// Client for what tasks and hosts use.
+    pub(crate) fn usage(&self) -> UsageClient<Channel> {
+        UsageClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_LIMIT_BYTES)
     }
 
     /// Client for notifications.
@@ -437,7 +443,9 @@ pub(crate) fn status_error(status: &Status) -> ClientError {
         Code::Unavailable => ClientError::Unavailable(text),
         // Only an older leader cannot read a request of this program.
         Code::InvalidArgument
-            if text.contains("needs a newer version") || text.contains("policy: unknown value") =>
+            if text.contains("needs a newer version")
+                || text.contains("policy: unknown value")
+                || text.ends_with("the kind of its target") =>
         {
             ClientError::Refused(format!(
                 "this change needs a newer version of swarmlet on every node: see the versions in `swarmlet node ls`, and upgrade ({text})"

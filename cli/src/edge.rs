@@ -152,6 +152,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             one_thread()?.block_on(commands::events::run(args, &target))?;
         }
         Command::Top(args) => one_thread()?.block_on(top::run(&args, &target))?,
+        Command::Ui(args) => one_thread()?.block_on(crate::ui::run(&args, &target))?,
+        Command::Stats(args) => one_thread()?.block_on(commands::stats::run(args, &target))?,
+        Command::Forward(args) => one_thread()?.block_on(commands::forward::run(args, &target))?,
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
         Command::Context(command) => commands::context::run(command, &target)?,

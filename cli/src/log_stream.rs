@@ -28,6 +28,7 @@ pub(crate) async fn show_last(client: &Client, task: &TaskId) {
     let request = v1::ReadLogsRequest {
         target: task.to_string(),
         kind: v1::LogTarget::Task.into(),
+        with_removed: true,
         query: Some(v1::LogQuery {
             tail: Some(LAST_LINES),
             ..v1::LogQuery::default()

@@ -34,6 +34,7 @@ mod small_file;
 mod spec;
 mod terminal;
 mod top;
+mod ui;
 mod values;
 mod version;
 mod waiting;

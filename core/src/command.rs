@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::model::{
-    AcmeAccount, BackupNote, BackupSchedule, Certificate, Cluster, ClusterSpec, DeploymentEnd,
+    AcmeAccount, Act, BackupNote, BackupSchedule, Certificate, Cluster, ClusterSpec, DeploymentEnd,
     DeploymentId, FileId, FileKind, FileSpec, JoinSecret, Leader, ManagerInfo, NetworkId,
     NetworkSpec, NewDeployment, Node, NodeDescription, NodeId, NodeSpec, NodeState, Notice,
     Operation, OperationStep, PortProblem, Problem, RestartHistory, Role, ServiceId, ServiceSpec,
@@ -27,6 +27,8 @@ pub struct Proposal {
     /// Why deciders proposed commands, by the positions of the commands. `apply` does not read this; it is for
     /// [events](crate::events).
     pub reasons: BTreeMap<usize, String>,
+    /// What users have done. Only events contain this as well, so an older manager may ignore it.
+    pub acts: Vec<Act>,
 }
 
 impl Proposal {
@@ -37,6 +39,7 @@ impl Proposal {
             at,
             commands,
             reasons: BTreeMap::new(),
+            acts: Vec::new(),
         }
     }
 
@@ -47,6 +50,7 @@ impl Proposal {
         self.reasons
             .extend(reasons.map(|(position, text)| (first + position, text)));
         self.commands.extend(other.commands);
+        self.acts.extend(other.acts);
     }
 }
 

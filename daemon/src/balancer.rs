@@ -38,6 +38,7 @@
 
 mod assumed;
 mod attendant;
+mod clients;
 pub(crate) mod discovery;
 #[cfg(test)]
 mod fake;
@@ -53,15 +54,20 @@ mod splits;
 mod translate;
 mod unit;
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use swarmlet_agent::network::{HostNetwork, NoNetwork};
+use swarmlet_agent::runtime::log::{LogLine, LogQuery};
 use swarmlet_agent::{Alarm, Duty, RoutedTable, SinkError, SinkReport, TableSink};
+use swarmlet_core::usage::Traffic;
 use swarmlet_lb::status::{KernelPathStatus, PortError, Status};
 use swarmlet_proto::identity::Identity;
+use swarmlet_proto::v1;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::kernel_path::Forwarder;
@@ -86,6 +92,8 @@ pub(crate) struct Balancer {
     /// Its relay runs in the balancer's process. Otherwise the reason why there is none.
     network: Result<Arc<ContainerNetwork>, String>,
     kernel_path: Arc<Forwarder>,
+    /// The control socket of the listening process.
+    control: Arc<Path>,
 }
 
 /// Whether the balancer forwards.
@@ -145,6 +153,7 @@ impl Balancer {
         let (condition_out, condition) = watch::channel(Condition::Down);
         let pid = Arc::new(AtomicU32::new(0));
         let failed_hosts = watch::Sender::default();
+        let control = launch.layout.lb_socket().into();
         let owner = Owner {
             pid: pid.clone(),
             failed_hosts: failed_hosts.clone(),
@@ -173,6 +182,7 @@ impl Balancer {
             failed_hosts,
             network,
             kernel_path: Arc::new(kernel_path),
+            control,
         }
     }
 
@@ -290,5 +300,21 @@ impl TableSink for Balancer {
 
     fn reports(&self) -> watch::Receiver<SinkReport> {
         self.reports.clone()
+    }
+
+    fn traffic(&self) -> BoxFuture<'_, Option<BTreeMap<String, Traffic>>> {
+        Box::pin(clients::traffic(&self.control, self.kernel_path()))
+    }
+
+    fn requests(
+        &self,
+        filter: v1::RequestFilter,
+        query: LogQuery,
+    ) -> BoxFuture<'_, Result<Vec<LogLine>, SinkError>> {
+        Box::pin(async move {
+            clients::requests(&self.control, filter, query)
+                .await
+                .map_err(|error| SinkError(error.to_string()))
+        })
     }
 }

@@ -1,16 +1,23 @@
 //! Routes the calls of the local socket by the table of RPCs. On a manager, calls about the cluster go to the manager.
 //! On other nodes, the reply explains why there is no manager, with Docker's message.
 
+mod audit;
+mod framing;
+mod viewer;
+
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::HeaderValue;
 use axum::middleware::Next;
 use axum::response::Response;
-use swarmlet_proto::rpc::{Answerer, Rpc, Socket};
-use tonic::Status;
+use swarmlet_proto::rpc::{Answerer, Effect, Rpc, Socket, USER_KEY};
+use swarmlet_proto::user::{User, UserRole};
+use tonic::{Code, Status};
 use tower::ServiceExt;
 
+pub(crate) use self::audit::Recorder;
 use crate::view::{Phase, Views};
 
 /// The reply of a node that is in no swarm.
@@ -27,12 +34,46 @@ pub(crate) const WORKER: &str = "This node is not a swarm manager. Worker nodes 
 pub(crate) const SETTLE_WAIT: Duration = Duration::from_millis(1700);
 
 /// The middleware in front of the daemon's own services. It sees every call of the socket, and of Docker's API.
-pub(crate) async fn route(State(views): State<Views>, request: Request, next: Next) -> Response {
-    match Rpc::at(request.uri().path()).filter(|rpc| rpc.socket == Socket::Open) {
-        Some(rpc) if rpc.answerer == Answerer::Daemon => next.run(request).await,
-        Some(_) => control(&views, request).await,
+pub(crate) async fn route(
+    State((recorder, views)): State<(Recorder, Views)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let user = request.extensions().get::<User>().cloned();
+    let Some(user) = user.or_else(|| swarmlet_docker_api::USER.try_get().ok()) else {
+        return Status::unauthenticated("the user of this call is unknown").into_http();
+    };
+    let name = HeaderValue::from_str(&user.name).unwrap_or(HeaderValue::from_static("unknown"));
+    request.headers_mut().insert(USER_KEY, name);
+    let rpc = Rpc::at(request.uri().path());
+    if user.role == UserRole::Viewer {
+        let phase = views.settled(SETTLE_WAIT).await;
+        return match viewer::admit(&user, rpc, request, &phase, &recorder).await {
+            Ok((rpc, request)) => {
+                viewer::filter(rpc, answer(rpc, &views, request, next).await, views)
+            }
+            Err(status) => status.into_http(),
+        };
+    }
+    match rpc.filter(|rpc| rpc.socket != Socket::Closed) {
+        Some(rpc) if rpc.effect == Effect::Changes => {
+            let (request, outcome) = recorder.watch(user, rpc, request);
+            let response = answer(rpc, &views, request, next).await;
+            // The receiver ends only with the daemon.
+            let _ = outcome
+                .send(Status::from_header_map(response.headers()).map_or(Code::Ok, |it| it.code()));
+            response
+        }
+        Some(rpc) => answer(rpc, &views, request, next).await,
         // A newer command line recognizes an older daemon by this code.
         None => Status::unimplemented("").into_http(),
+    }
+}
+
+async fn answer(rpc: &Rpc, views: &Views, request: Request, next: Next) -> Response {
+    match rpc.answerer {
+        Answerer::Daemon => next.run(request).await,
+        _ => control(views, request).await,
     }
 }
 

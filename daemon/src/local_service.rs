@@ -35,7 +35,10 @@ pub(crate) fn routes(daemon: Arc<Daemon>) -> Routes {
         .add_service(backups)
         .add_service(LocalBalancerServer::new(balancer))
         .into_axum_router()
-        .layer(from_fn_with_state(views, gate::route))
+        .layer(from_fn_with_state(
+            (gate::Recorder::start(views.clone()), views),
+            gate::route,
+        ))
         .into()
 }
 
@@ -60,6 +63,7 @@ impl Local for LocalService {
             address: text(&|active| active.address.to_string()),
             runtime: text(&|active| active.runtime.to_string()),
             pid: std::process::id(),
+            knows_users: true,
             program_version: env!("CARGO_PKG_VERSION").to_owned(),
             data_dir: self.daemon.layout.root().display().to_string(),
             raft: active

@@ -2,8 +2,9 @@
 //! stand-alone balancer.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use swarmlet_core::model::{Timestamp, Volume};
+use swarmlet_core::model::{Resources, Task, Timestamp, Volume};
 use swarmlet_core::state::State;
 use swarmlet_lb::metrics::{Labels, Page, signed};
 use swarmlet_lb::status::Status;
@@ -47,6 +48,7 @@ pub(crate) async fn page(phase: &Phase) -> Page {
             cluster(&mut metrics, manager);
             backups(&mut metrics, &manager.state(), manager.raft().now());
         }
+        containers(&mut metrics, &active.agent.usage().await);
         let mut generations = active.balancer.generations().await;
         hide_private_ports(&mut generations);
         metrics.balancers(&generations);
@@ -116,6 +118,49 @@ fn cluster(page: &mut Page, manager: &Manager) {
         )
     });
     page.gauges("tasks", "Tasks by service and state", tasks);
+}
+
+/// The series of the node's containers. A reservation or a limit that is not set has none.
+fn containers(page: &mut Page, used: &[(Task, Duration, u64)]) {
+    let labels = |task: &Task| -> Labels {
+        let pairs = [
+            ("service", task.service_name.clone()),
+            ("task", task.name()),
+            ("id", task.id.to_string()),
+        ];
+        pairs.map(|(key, value)| (key.to_owned(), value)).into()
+    };
+    page.seconds(
+        "task_cpu_seconds",
+        "CPU time of a container",
+        used.iter()
+            .map(|(task, time, _)| (labels(task), time.as_secs_f64())),
+    );
+    page.gauges(
+        "task_memory_bytes",
+        "Memory of a container, without inactive file cache",
+        used.iter().map(|(task, _, bytes)| (labels(task), *bytes)),
+    );
+    let mut add = |kind: &str, of: fn(&Task) -> &Resources| {
+        let set = |value: fn(&Resources) -> u64| {
+            used.iter()
+                .map(move |(task, ..)| (labels(task), value(of(task))))
+                .filter(|(_, value)| *value > 0)
+        };
+        page.gauges(
+            &format!("task_memory_{kind}_bytes"),
+            &format!("Memory {kind} of a container"),
+            set(|it| it.memory_bytes),
+        );
+        let cores = set(|it| it.nano_cpus).map(|(labels, nanos)| (labels, nanos as f64 / 1e9));
+        page.fractions(
+            &format!("task_cpu_{kind}_cores"),
+            &format!("CPU {kind} of a container"),
+            cores,
+        );
+    };
+    add("reservation", |task| &task.spec.resources.reservations);
+    add("limit", |task| &task.spec.resources.limits);
 }
 
 /// A manager's series about backups.

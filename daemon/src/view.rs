@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use swarmlet_agent::Agent;
 use swarmlet_core::model::{ClusterId, NodeId, Role, RuntimeKind};
+use swarmlet_core::state::State;
 use swarmlet_manager::Manager;
 use swarmlet_proto::transport::IdentityStore;
 use tokio::sync::watch;
@@ -18,6 +19,10 @@ use crate::balancer::Balancer;
 
 /// The phases of a daemon.
 #[derive(Clone)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a daemon is almost always active"
+)]
 pub(crate) enum Phase {
     /// The daemon is in no cluster.
     Inactive,
@@ -71,6 +76,14 @@ impl Phase {
             Self::Active(active) => Some(active),
             _ => None,
         }
+    }
+
+    /// The state of the node's manager; empty if it has none.
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.active()
+            .and_then(|it| it.manager.as_ref())
+            .map(Manager::state)
+            .unwrap_or_default()
     }
 
     /// Resolves once the node's manager has failed. Never resolves for a node without a manager.

@@ -31,7 +31,10 @@ use crate::{
     port::{Endpoint, Port},
     settings::Settings,
     shared::Shared,
-    status::{Ack, PortError, ProgramFile, RemovedEndpoint, Status, Summary},
+    status::{
+        Ack, PortError, ProgramFile, RecentRequest, RemovedEndpoint, RequestQuery, Served, Status,
+        Summary,
+    },
     table::{ListenAddress, Protocol, Table, TableError},
     udp::Udp,
 };
@@ -77,6 +80,8 @@ enum Command {
     SetTable(Table, oneshot::Sender<Result<Ack, ApplyError>>),
     Status(oneshot::Sender<Status>),
     Summary(oneshot::Sender<Summary>),
+    Served(oneshot::Sender<Vec<Served>>),
+    Requests(RequestQuery, oneshot::Sender<Vec<RecentRequest>>),
     Sockets(u32, oneshot::Sender<Vec<OpenSocket>>),
     Inherit(Inherited, oneshot::Sender<()>),
     Configure(Settings, oneshot::Sender<()>),
@@ -111,6 +116,14 @@ impl Handle {
 
     pub(crate) async fn summary(&self) -> Result<Summary, Ended> {
         self.ask(Command::Summary).await
+    }
+
+    pub(crate) async fn served(&self) -> Result<Vec<Served>, Ended> {
+        self.ask(Command::Served).await
+    }
+
+    pub(crate) async fn requests(&self, query: RequestQuery) -> Result<Vec<RecentRequest>, Ended> {
+        self.ask(|reply| Command::Requests(query, reply)).await
     }
 
     /// The sockets that were opened after the socket with this id, oldest first; 0
@@ -225,6 +238,17 @@ impl Balancer {
                 }
                 Some(Command::Summary(reply)) => {
                     let _ = reply.send(self.summary());
+                }
+                Some(Command::Served(reply)) => {
+                    let _ = reply.send(
+                        self.published
+                            .values()
+                            .flat_map(Published::served)
+                            .collect(),
+                    );
+                }
+                Some(Command::Requests(query, reply)) => {
+                    let _ = reply.send(self.shared.recent.read(&query));
                 }
                 Some(Command::Sockets(after, reply)) => {
                     let _ = reply.send(self.sockets(after));

@@ -98,6 +98,8 @@ pub mod proxy;
 #[cfg(target_os = "linux")]
 mod random;
 #[cfg(target_os = "linux")]
+mod recent;
+#[cfg(target_os = "linux")]
 mod room;
 mod route;
 #[cfg(target_os = "linux")]

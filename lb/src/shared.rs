@@ -19,6 +19,7 @@ use crate::{
     event::Hub,
     extension::{Connecting, Extension},
     port::{Endpoint, Splits},
+    recent::Recent,
     room::Room,
     select::EndpointKey,
     settings::{AccessLogState, InForce, Settings, SilenceLimits},
@@ -43,6 +44,7 @@ pub(crate) struct Shared {
     /// How long connections may be silent.
     silence: ArcSwap<SilenceLimits>,
     pub(crate) access: ArcSwapOption<Log>,
+    pub(crate) recent: Recent,
     /// The splits of the current table, for published ports and for the chooser.
     pub(crate) splits: ArcSwap<Splits>,
     /// Number of connections missing in the access log, including earlier log files.
@@ -83,6 +85,7 @@ impl Shared {
             sources: Arc::new(Sources::new(defaults.per_source)),
             silence: ArcSwap::default(),
             access: ArcSwapOption::empty(),
+            recent: Recent::default(),
             splits: ArcSwap::default(),
             access_log_dropped: Arc::default(),
             default_connections,

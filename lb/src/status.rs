@@ -1,6 +1,7 @@
 //! The balancer's reports: acknowledgements and status.
 
 mod kernel_path;
+mod request;
 mod route;
 
 use std::net::SocketAddr;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 pub use self::kernel_path::{
     Forwarding, KernelEndpoint, KernelListener, KernelNetwork, KernelPathStatus, KernelTotals, Path,
 };
+pub use self::request::{RecentRequest, RequestQuery, Served};
 pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
     settings::InForce,

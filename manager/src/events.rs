@@ -24,6 +24,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
+use swarmlet_core::command::Proposal;
 use swarmlet_core::events::Begin;
 use swarmlet_core::model::{Timestamp, Version};
 use swarmlet_core::state::State;
@@ -51,6 +52,21 @@ pub(crate) struct EventsService {
 impl Events for EventsService {
     type ReadEventsStream =
         Pin<Box<dyn Stream<Item = Result<v1::ReadEventsResponse, Status>> + Send>>;
+
+    async fn record_acts(
+        &self,
+        request: Request<v1::RecordActsRequest>,
+    ) -> Result<Response<v1::RecordActsResponse>, Status> {
+        let mut proposal = Proposal::new(self.raft.now(), Vec::new());
+        for act in request.into_inner().acts {
+            proposal.acts.push(act.try_into()?);
+        }
+        self.raft
+            .write(proposal)
+            .await
+            .map_err(|error| crate::status::of_proposal(&error))?;
+        Ok(Response::new(v1::RecordActsResponse {}))
+    }
 
     async fn read_events(
         &self,

@@ -34,6 +34,7 @@ use swarmlet_proto::v1::peer_server::PeerServer;
 use swarmlet_proto::v1::releases_server::ReleasesServer;
 use swarmlet_proto::v1::restores_server::RestoresServer;
 use swarmlet_proto::v1::task_roles_server::TaskRolesServer;
+use swarmlet_proto::v1::usage_server::UsageServer;
 use swarmlet_proto::v1::volume_data_server::VolumeDataServer;
 
 use crate::access::{self, Gate};
@@ -55,6 +56,7 @@ use crate::forward::{self, Forwarder};
 use crate::images::{self, ImageStore};
 use crate::leader;
 use crate::leader::reports::Intake;
+use crate::leader::usage::UsageService;
 use crate::leader::volatile::VolatileState;
 use crate::logs::{LogsService, MAX_MESSAGE_BYTES};
 use crate::notices::NoticesService;
@@ -342,6 +344,10 @@ impl Manager {
             .add_service(ImagesServer::new(inner.images()))
             .add_service(BlobDataServer::new(inner.images()))
             .add_service(self.events_server())
+            .add_service(UsageServer::new(UsageService {
+                raft: inner.raft.clone(),
+                volatile: inner.volatile.clone(),
+            }))
             .add_service(
                 CaServer::new(CaService::new(inner.raft.clone()))
                     .max_decoding_message_size(CA_LIMIT_BYTES),

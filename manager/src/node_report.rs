@@ -169,18 +169,11 @@ pub(crate) fn statuses(
     statuses
 }
 
-/// Keeps one value for each of the node's tasks whose service is autoscaled.
+/// Keeps one value for each container of the node's tasks.
 pub(crate) fn cpu(state: &State, node: &NodeId, mut report: v1::CpuReport) -> v1::CpuReport {
-    let is_scaled = |service| {
-        state
-            .service(service)
-            .is_some_and(|service| service.spec.autoscale.is_some())
-    };
-    let tasks = state.tasks_on(node).filter(|task| is_scaled(&task.service));
-    let mut wanted: BTreeSet<_> = tasks.map(|task| task.id.as_str()).collect();
-    report
-        .tasks
-        .retain(|one| wanted.remove(one.task_id.as_str()));
+    let parts = state.tasks_on(node).flat_map(|task| task.part_ids());
+    let mut wanted: BTreeSet<_> = parts.map(|id| id.to_string()).collect();
+    report.tasks.retain(|one| wanted.remove(&one.task_id));
     report
 }
 

@@ -112,6 +112,7 @@ fn that_nothing_is_wrong_any_more_is_news() {
 fn a_batch_survives_the_way_to_another_manager() {
     let report = NodeReport {
         cpu: Some(v1::CpuReport {
+            traffic: Default::default(),
             tasks: vec![v1::TaskCpu::default()],
         }),
         description: None,

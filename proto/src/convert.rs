@@ -39,6 +39,7 @@ mod snapshot;
 mod stored_image;
 mod task;
 mod update;
+mod usage;
 mod volume;
 
 pub use command::{decode_proposal, encode_proposal};

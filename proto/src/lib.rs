@@ -4,6 +4,7 @@
 //! - [`convert`] converts its messages to the model of `swarmlet-core` and back, and refuses what the model cannot
 //!   represent.
 //! - [`rpc`] has one row for each RPC: its callers, its effect, and whether it needs the leader.
+//! - [`user`] says who calls on the local socket, and [`viewer`] what a viewer gets of an answer.
 //! - [`token`] and [`identity`] define who may communicate.
 //! - [`tls`] creates TLS configurations from an identity.
 //! - [`transport`] creates channels and servers from these configurations.
@@ -32,7 +33,9 @@ pub mod server_certificate;
 pub mod tls;
 pub mod token;
 pub mod transport;
+pub mod user;
 pub mod v1;
+pub mod viewer;
 
 pub use convert::{
     decode_proposal, decode_snapshot, encode_comparable, encode_proposal, encode_snapshot,

@@ -6,10 +6,13 @@
 use Answerer::{AnyManager, Daemon, Leader, LeaderDirectly, LeaderIfAny};
 use Callers::{Anybody, Managers, Nobody, Nodes, NodesEvenExpired, Replicas};
 use Effect::{Changes, Reads, Reveals};
-use Socket::{Closed, Open};
+use Socket::{Admin, Closed, Viewer};
 
 /// The metadata key of an answer that a manager gave from its own replica, because it found no leader.
 pub const STALE_KEY: &str = "x-swarmlet-stale";
+
+/// The metadata key with the name of a request's [user](crate::user). The daemon replaces what a client has sent.
+pub const USER_KEY: &str = "x-swarmlet-user";
 
 const PATH_PREFIX: &str = "/swarmlet.v1.";
 
@@ -20,7 +23,7 @@ pub struct Rpc {
     pub name: &'static str,
     /// Who may call it on the cluster port.
     pub callers: Callers,
-    /// Whether users may call it on the local socket.
+    /// The role that a user needs on the local socket.
     pub socket: Socket,
     /// The most that a call can do, with any arguments.
     pub effect: Effect,
@@ -46,11 +49,13 @@ pub enum Callers {
     Nobody,
 }
 
-/// Whether the local socket serves an RPC.
+/// The users to whom the local socket serves an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Socket {
-    /// Served to every user whom the socket's file permissions admit.
-    Open,
+    /// All users. A viewer gets only a [part](crate::viewer) of the answer.
+    Viewer,
+    /// Every user whom the socket's file permissions admit, unless the connection is that of a viewer.
+    Admin,
     /// The RPC is only for calls between nodes.
     Closed,
 }
@@ -100,84 +105,87 @@ impl Rpc {
 /// Every RPC of the .proto files.
 #[rustfmt::skip]
 pub static RPCS: &[Rpc] = &[
-    //  name                                cluster port      socket  effect   answerer
-    row("Control/InspectCluster",           Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListCertificates",         Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListDeployments",          Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListFiles",                Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListNetworks",             Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListNodes",                Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListServices",             Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListTasks",                Managers,         Open,   Reads,   LeaderIfAny),
-    row("Control/ListVolumes",              Managers,         Open,   Reads,   LeaderIfAny),
+    //  name                                cluster port      role    effect   answerer
+    row("Control/InspectCluster",           Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListCertificates",         Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListDeployments",          Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListFiles",                Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListNetworks",             Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListNodes",                Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListServices",             Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListTasks",                Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Control/ListVolumes",              Managers,         Viewer, Reads,   LeaderIfAny),
     // Commands act on these answers. A stale state could report the success of a change that it does not contain.
-    row("Control/Judge",                    Managers,         Open,   Reads,   Leader),
-    row("Control/WatchService",             Managers,         Open,   Reads,   Leader),
+    row("Control/Judge",                    Managers,         Admin,  Reads,   Leader),
+    row("Control/WatchService",             Managers,         Admin,  Reads,   Leader),
     // These ask any registry in the leader's name. A plan also compares the caller's values with the stored ones.
-    row("Control/Plan",                     Managers,         Open,   Reveals, Leader),
-    row("Control/PlanStackRollback",        Managers,         Open,   Reveals, Leader),
-    row("Control/ResolveImage",             Managers,         Open,   Reveals, Leader),
+    row("Control/Plan",                     Managers,         Admin,  Reveals, Leader),
+    row("Control/PlanStackRollback",        Managers,         Admin,  Reveals, Leader),
+    row("Control/ResolveImage",             Managers,         Admin,  Reveals, Leader),
     // Returns a token, and can rotate it. Only the rotation needs the leader.
-    row("Control/JoinToken",                Managers,         Open,   Changes, LeaderIfAny),
-    row("Control/CreateFile",               Managers,         Open,   Changes, Leader),
-    row("Control/CreateNetwork",            Managers,         Open,   Changes, Leader),
-    row("Control/CreateService",            Managers,         Open,   Changes, Leader),
-    row("Control/Deploy",                   Managers,         Open,   Changes, Leader),
-    row("Control/RebalanceService",         Managers,         Open,   Changes, Leader),
-    row("Control/RemoveFile",               Managers,         Open,   Changes, Leader),
-    row("Control/RemoveNetwork",            Managers,         Open,   Changes, Leader),
-    row("Control/RemoveNode",               Managers,         Open,   Changes, Leader),
-    row("Control/RemoveService",            Managers,         Open,   Changes, Leader),
-    row("Control/RemoveVolume",             Managers,         Open,   Changes, Leader),
-    row("Control/RemoveVolumeCopy",         Managers,         Open,   Changes, Leader),
-    row("Control/RenewCertificate",         Managers,         Open,   Changes, Leader),
-    row("Control/RequireVolumes",           Managers,         Open,   Changes, Leader),
-    row("Control/RollbackService",          Managers,         Open,   Changes, Leader),
-    row("Control/RollbackStack",            Managers,         Open,   Changes, Leader),
-    row("Control/SetAuthority",             Managers,         Open,   Changes, Leader),
-    row("Control/UpdateCluster",            Managers,         Open,   Changes, Leader),
-    row("Control/UpdateFile",               Managers,         Open,   Changes, Leader),
-    row("Control/UpdateNode",               Managers,         Open,   Changes, Leader),
-    row("Control/UpdateService",            Managers,         Open,   Changes, Leader),
-    row("Control/UseVolume",                Managers,         Open,   Changes, Leader),
-    row("OneOffs/CreateOneOff",             Managers,         Open,   Changes, Leader),
-    row("Releases/PromoteService",          Managers,         Open,   Changes, Leader),
+    row("Control/JoinToken",                Managers,         Admin,  Changes, LeaderIfAny),
+    row("Control/CreateFile",               Managers,         Admin,  Changes, Leader),
+    row("Control/CreateNetwork",            Managers,         Admin,  Changes, Leader),
+    row("Control/CreateService",            Managers,         Admin,  Changes, Leader),
+    row("Control/Deploy",                   Managers,         Admin,  Changes, Leader),
+    row("Control/RebalanceService",         Managers,         Admin,  Changes, Leader),
+    row("Control/RemoveFile",               Managers,         Admin,  Changes, Leader),
+    row("Control/RemoveNetwork",            Managers,         Admin,  Changes, Leader),
+    row("Control/RemoveNode",               Managers,         Admin,  Changes, Leader),
+    row("Control/RemoveService",            Managers,         Admin,  Changes, Leader),
+    row("Control/RemoveVolume",             Managers,         Admin,  Changes, Leader),
+    row("Control/RemoveVolumeCopy",         Managers,         Admin,  Changes, Leader),
+    row("Control/RenewCertificate",         Managers,         Admin,  Changes, Leader),
+    row("Control/RequireVolumes",           Managers,         Admin,  Changes, Leader),
+    row("Control/RollbackService",          Managers,         Admin,  Changes, Leader),
+    row("Control/RollbackStack",            Managers,         Admin,  Changes, Leader),
+    row("Control/SetAuthority",             Managers,         Admin,  Changes, Leader),
+    row("Control/UpdateCluster",            Managers,         Admin,  Changes, Leader),
+    row("Control/UpdateFile",               Managers,         Admin,  Changes, Leader),
+    row("Control/UpdateNode",               Managers,         Admin,  Changes, Leader),
+    row("Control/UpdateService",            Managers,         Admin,  Changes, Leader),
+    row("Control/UseVolume",                Managers,         Admin,  Changes, Leader),
+    row("OneOffs/CreateOneOff",             Managers,         Admin,  Changes, Leader),
+    row("Releases/PromoteService",          Managers,         Admin,  Changes, Leader),
 
-    row("Events/ReadEvents",                Managers,         Open,   Reads,   AnyManager),
-    row("Logs/ReadLogs",                    Managers,         Open,   Reads,   AnyManager),
+    row("Events/ReadEvents",                Managers,         Viewer, Reads,   AnyManager),
+    row("Events/RecordActs",                Managers,         Closed, Changes, Leader),
+    row("Usage/ReadHistory",                Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Usage/ReadUsage",                  Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Logs/ReadLogs",                    Managers,         Viewer, Reads,   AnyManager),
     row("Logs/AskAgents",                   Managers,         Closed, Changes, AnyManager),
     row("Logs/PublishLogs",                 Nodes,            Closed, Changes, AnyManager),
-    row("Exec/Run",                         Managers,         Open,   Changes, AnyManager),
+    row("Exec/Run",                         Managers,         Admin,  Changes, AnyManager),
     row("Exec/AskAgent",                    Managers,         Closed, Changes, AnyManager),
     row("Exec/Serve",                       Nodes,            Closed, Changes, AnyManager),
-    row("Notifications/InspectNotifier",    Managers,         Open,   Reads,   LeaderIfAny),
-    row("Notifications/ListFindings",       Managers,         Open,   Reads,   LeaderIfAny),
-    row("Notifications/SetNotifyUrl",       Managers,         Open,   Changes, Leader),
-    row("Notifications/SetPingUrl",         Managers,         Open,   Changes, Leader),
-    row("Notifications/TestNotifier",       Managers,         Open,   Changes, Leader),
+    row("Notifications/InspectNotifier",    Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Notifications/ListFindings",       Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Notifications/SetNotifyUrl",       Managers,         Admin,  Changes, Leader),
+    row("Notifications/SetPingUrl",         Managers,         Admin,  Changes, Leader),
+    row("Notifications/TestNotifier",       Managers,         Admin,  Changes, Leader),
 
-    row("Images/ListImages",                Managers,         Open,   Reads,   LeaderIfAny),
-    row("Images/OfferBlobs",                Managers,         Open,   Changes, Leader),
-    row("Images/PruneImages",               Managers,         Open,   Changes, Leader),
-    row("Images/PutImage",                  Managers,         Open,   Changes, Leader),
-    row("Images/RecordCopy",                Managers,         Open,   Changes, Leader),
-    row("Images/RemoveImage",               Managers,         Open,   Changes, Leader),
-    row("BlobData/Download",                Managers,         Open,   Reveals, AnyManager),
-    row("BlobData/Upload",                  Managers,         Open,   Changes, AnyManager),
-    row("BlobData/Fetch",                   Nodes,            Open,   Changes, AnyManager),
-    row("BlobData/HandOver",                Nodes,            Open,   Changes, AnyManager),
-    row("Builds/Run",                       Nobody,           Open,   Changes, AnyManager),
+    row("Images/ListImages",                Managers,         Viewer, Reads,   LeaderIfAny),
+    row("Images/OfferBlobs",                Managers,         Admin,  Changes, Leader),
+    row("Images/PruneImages",               Managers,         Admin,  Changes, Leader),
+    row("Images/PutImage",                  Managers,         Admin,  Changes, Leader),
+    row("Images/RecordCopy",                Managers,         Admin,  Changes, Leader),
+    row("Images/RemoveImage",               Managers,         Admin,  Changes, Leader),
+    row("BlobData/Download",                Managers,         Admin,  Reveals, AnyManager),
+    row("BlobData/Upload",                  Managers,         Admin,  Changes, AnyManager),
+    row("BlobData/Fetch",                   Nodes,            Admin,  Changes, AnyManager),
+    row("BlobData/HandOver",                Nodes,            Admin,  Changes, AnyManager),
+    row("Builds/Run",                       Nobody,           Admin,  Changes, AnyManager),
 
-    row("BackupSchedules/InspectBackups",   Managers,         Open,   Reads,   LeaderIfAny),
+    row("BackupSchedules/InspectBackups",   Managers,         Viewer, Reads,   LeaderIfAny),
     // Lists any bucket or directory, with the manager's permissions.
-    row("BackupSchedules/ListBackups",      Managers,         Open,   Reveals, LeaderIfAny),
-    row("BackupSchedules/ConfigureBackups", Managers,         Open,   Changes, Leader),
-    row("BackupSchedules/RequestBackup",    Managers,         Open,   Changes, Leader),
-    row("VolumeData/BackUp",                Managers,         Open,   Changes, AnyManager),
-    row("VolumeData/Recover",               Managers,         Open,   Changes, AnyManager),
-    row("VolumeData/Relocate",              Managers,         Open,   Changes, AnyManager),
-    row("VolumeData/Restore",               Managers,         Open,   Changes, AnyManager),
-    row("VolumeData/ProposeOperation",      Managers,         Open,   Changes, LeaderDirectly),
+    row("BackupSchedules/ListBackups",      Managers,         Admin,  Reveals, LeaderIfAny),
+    row("BackupSchedules/ConfigureBackups", Managers,         Admin,  Changes, Leader),
+    row("BackupSchedules/RequestBackup",    Managers,         Admin,  Changes, Leader),
+    row("VolumeData/BackUp",                Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/Recover",               Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/Relocate",              Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/Restore",               Managers,         Admin,  Changes, AnyManager),
+    row("VolumeData/ProposeOperation",      Managers,         Admin,  Changes, LeaderDirectly),
     row("Restores/ProposeRestore",          Managers,         Closed, Changes, LeaderDirectly),
 
     row("Ca/Check",                         Anybody,          Closed, Reveals, Leader),
@@ -201,22 +209,22 @@ pub static RPCS: &[Rpc] = &[
     row("Raft/TakeOver",                    Replicas,         Closed, Changes, AnyManager),
     row("Raft/Vote",                        Replicas,         Closed, Changes, AnyManager),
 
-    row("Local/Diagnose",                   Nobody,           Open,   Reads,   Daemon),
-    row("Local/Info",                       Nobody,           Open,   Reads,   Daemon),
-    row("Local/Init",                       Nobody,           Open,   Changes, Daemon),
-    row("Local/Join",                       Nobody,           Open,   Changes, Daemon),
-    row("Local/Leave",                      Nobody,           Open,   Changes, Daemon),
-    row("LocalBalancer/BalancerStatus",     Nobody,           Open,   Reads,   Daemon),
-    row("LocalBalancer/BalancerRestart",    Nobody,           Open,   Changes, Daemon),
+    row("Local/Diagnose",                   Nobody,           Admin,  Reads,   Daemon),
+    row("Local/Info",                       Nobody,           Viewer, Reads,   Daemon),
+    row("Local/Init",                       Nobody,           Admin,  Changes, Daemon),
+    row("Local/Join",                       Nobody,           Admin,  Changes, Daemon),
+    row("Local/Leave",                      Nobody,           Admin,  Changes, Daemon),
+    row("LocalBalancer/BalancerStatus",     Nobody,           Viewer, Reads,   Daemon),
+    row("LocalBalancer/BalancerRestart",    Nobody,           Admin,  Changes, Daemon),
     // Changes nothing, but the answer contains the key in use.
-    row("LocalBackups/DrawBackupKey",       Nobody,           Open,   Changes, Daemon),
-    row("LocalBackups/ListReturning",       Nobody,           Open,   Reads,   Daemon),
-    row("LocalBackups/RestoreCluster",      Nobody,           Open,   Changes, Daemon),
+    row("LocalBackups/DrawBackupKey",       Nobody,           Admin,  Changes, Daemon),
+    row("LocalBackups/ListReturning",       Nobody,           Admin,  Reads,   Daemon),
+    row("LocalBackups/RestoreCluster",      Nobody,           Admin,  Changes, Daemon),
     // Returns the whole state, or writes it to a bucket.
-    row("LocalBackups/SaveCluster",         Nobody,           Open,   Changes, Daemon),
+    row("LocalBackups/SaveCluster",         Nobody,           Admin,  Changes, Daemon),
     // Returns the key, and records that a user has seen it.
-    row("LocalBackups/ShowBackupKey",       Nobody,           Open,   Changes, Daemon),
-    row("LocalBackups/UseBackupKey",        Nobody,           Open,   Changes, Daemon),
+    row("LocalBackups/ShowBackupKey",       Nobody,           Admin,  Changes, Daemon),
+    row("LocalBackups/UseBackupKey",        Nobody,           Admin,  Changes, Daemon),
 ];
 
 const fn row(

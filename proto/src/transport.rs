@@ -21,4 +21,4 @@ pub use quota::Quota;
 pub use server::ServeError;
 pub use store::IdentityStore;
 pub use tunnel::tunnel;
-pub use unix::{SocketFile, listen_unix, serve_unix, unix_channel};
+pub use unix::{SocketFile, command_endpoint, listen_unix, serve_unix, unix_channel};

@@ -57,15 +57,7 @@ impl Sockets {
     ///
     /// If the process has ended, or if the daemon may not enter namespaces.
     pub(crate) fn of(pid: u32) -> io::Result<Self> {
-        let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
-        // Only this thread enters the namespace, and it ends at once. A socket stays in the namespace in which it was
-        // opened.
-        let opened = thread::Builder::new().spawn(move || {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-            Self::of_host()
-        })?;
-        let opened = opened.join();
-        opened.unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+        in_namespace_of(pid, Self::of_host)
     }
 
     /// Opens the namespace of this thread, which needs no privilege.
@@ -104,6 +96,22 @@ impl Sockets {
             }
         }
     }
+}
+
+/// Opens sockets in the network namespace of a process. They stay in that namespace.
+pub(crate) fn in_namespace_of<T: Send + 'static>(
+    pid: u32,
+    open: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
+    // Only this thread enters the namespace, and it ends at once.
+    let opened = thread::Builder::new().spawn(move || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        open()
+    })?;
+    opened
+        .join()
+        .unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
 }
 
 /// The ports that other hosts and containers can reach.

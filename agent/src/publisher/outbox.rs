@@ -5,7 +5,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::publish_logs_request::Kind;
 use tokio::sync::mpsc;
 
-use crate::runtime::log::{LogLine, LogStream};
+use crate::runtime::log::LogLine;
 
 /// Size limit of a message, unless it holds a single line that is longer.
 const MAX_BYTES: usize = 64 << 10;
@@ -38,6 +38,11 @@ impl Outbox {
         self.send(Kind::Ticket(ticket)).await
     }
 
+    /// Announces the log of a removed task.
+    pub(super) async fn kept(&mut self, source: v1::LogSource) -> Result<(), Closed> {
+        self.send(Kind::Kept(source)).await
+    }
+
     pub(super) async fn line(&mut self, task: &TaskId, line: LogLine) -> Result<(), Closed> {
         let bytes = line.data.len() + line.details.len() + LINE_BYTES;
         if self.bytes + bytes > MAX_BYTES {
@@ -46,13 +51,7 @@ impl Outbox {
         self.bytes += bytes;
         self.lines.push(v1::LogLine {
             task_id: task.to_string(),
-            at_ns: line.at_ns,
-            stream: match line.stream {
-                LogStream::Stdout => v1::LogStream::Stdout.into(),
-                LogStream::Stderr => v1::LogStream::Stderr.into(),
-            },
-            data: line.data,
-            details: line.details,
+            ..line.into()
         });
         Ok(())
     }

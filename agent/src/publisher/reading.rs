@@ -10,10 +10,9 @@ use swarmlet_core::logs::{Merge, Next, Patience};
 use swarmlet_core::model::TaskId;
 use tokio::time::{Instant, sleep_until};
 
-use super::Wanted;
 use super::outbox::{Closed, Outbox};
-use crate::runtime::log::LogLine;
-use crate::runtime::{Runtime, RuntimeError, Scope};
+use crate::runtime::RuntimeError;
+use crate::runtime::log::{LogLine, LogQuery};
 
 /// How long a log may be silent while it is read to the end. Engines read from files, so an engine that takes longer
 /// for the next line hangs. The user is told before the manager's own timeout.
@@ -27,19 +26,18 @@ const LULL: Duration = Duration::from_millis(100);
 /// after it.
 const FIRST: Duration = Duration::from_millis(500);
 
-type Lines = BoxStream<'static, Result<LogLine, RuntimeError>>;
+pub(super) type Lines = BoxStream<'static, Result<LogLine, RuntimeError>>;
 
 /// The next line of a task, and the stream of its remaining lines.
 type Heard = (u64, Option<Result<LogLine, RuntimeError>>, Lines);
 
 /// Reads all logs until they end or the manager accepts no more lines.
 pub(super) async fn read(
-    runtime: &dyn Runtime,
-    scope: &Scope,
-    wanted: Vec<Wanted>,
+    logs: Vec<(TaskId, Lines)>,
+    query: &LogQuery,
     outbox: &mut Outbox,
 ) -> Result<(), Closed> {
-    let follows = wanted.iter().any(|wanted| wanted.query.follow);
+    let follows = query.follow;
     let mut reading = Reading {
         began: Instant::now(),
         merge: Merge::new(if follows {
@@ -51,9 +49,8 @@ pub(super) async fn read(
         heads: BTreeMap::new(),
         pending: FuturesUnordered::new(),
     };
-    for (id, wanted) in (0..).zip(wanted) {
-        let lines = runtime.logs(scope, &wanted.task, wanted.query);
-        reading.add(id, wanted.task, lines, follows);
+    for (id, (task, lines)) in (0..).zip(logs) {
+        reading.add(id, task, lines, follows);
     }
     reading.run(outbox).await
 }

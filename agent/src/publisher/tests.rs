@@ -25,7 +25,10 @@ async fn brought(runtime: &FakeRuntime, wanted: Vec<Wanted>) -> Vec<String> {
     let scope = fake::scope("/nowhere");
     let read = async {
         let mut outbox = Outbox::new(sender);
-        reading::read(runtime, &scope, wanted, &mut outbox)
+        let logs = wanted
+            .into_iter()
+            .map(|it| (it.task.clone(), runtime.logs(&scope, &it.task, it.query)));
+        reading::read(logs.collect(), &LogQuery::default(), &mut outbox)
             .await
             .unwrap();
     };
@@ -40,6 +43,7 @@ fn texts(message: v1::PublishLogsRequest) -> Vec<String> {
     let digits = |id: &str| id.trim_start_matches('0').to_owned();
     match message.kind.unwrap() {
         Kind::Ticket(ticket) => vec![ticket],
+        Kind::Kept(source) => vec![source.task_name],
         Kind::End(end) => vec![format!(
             "{} ends{}",
             digits(&end.task_id),
@@ -101,7 +105,9 @@ async fn a_reader_that_stops_makes_reading_stop() {
         async move {
             let mut outbox = Outbox::new(sender);
             let scope = fake::scope("/nowhere");
-            let ended = reading::read(&runtime, &scope, vec![endless], &mut outbox).await;
+            let lines = runtime.logs(&scope, &endless.task, endless.query.clone());
+            let ended =
+                reading::read(vec![(endless.task, lines)], &endless.query, &mut outbox).await;
             read.store(1, Ordering::Relaxed);
             ended
         }
@@ -128,6 +134,8 @@ async fn a_reader_that_stops_makes_reading_stop() {
 #[test]
 fn requests_are_read() {
     let mut request = v1::LogsWanted {
+        kept: None,
+        requests: None,
         ticket: "t".to_owned(),
         address: "127.0.0.1:1".to_owned(),
         tasks: vec![v1::TaskLog {

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use swarmlet_core::moment::nanoseconds;
+use swarmlet_proto::v1;
 
 /// Maximum length of a line in bytes; longer lines are split. Docker uses the same limit. It bounds the memory for a
 /// program that never ends its line.
@@ -72,6 +73,44 @@ impl LogLine {
             data: text.slice(end + 1..),
             details: details.to_owned(),
         })
+    }
+}
+
+impl From<LogLine> for v1::LogLine {
+    fn from(
+        LogLine {
+            at_ns,
+            stream,
+            data,
+            details,
+        }: LogLine,
+    ) -> Self {
+        let stream = match stream {
+            LogStream::Stdout => v1::LogStream::Stdout,
+            LogStream::Stderr => v1::LogStream::Stderr,
+        };
+        Self {
+            task_id: String::new(),
+            at_ns,
+            stream: stream.into(),
+            data,
+            details,
+        }
+    }
+}
+
+impl From<v1::LogLine> for LogLine {
+    fn from(line: v1::LogLine) -> Self {
+        let stream = match line.stream() {
+            v1::LogStream::Stderr => LogStream::Stderr,
+            _ => LogStream::Stdout,
+        };
+        Self {
+            at_ns: line.at_ns,
+            stream,
+            data: line.data,
+            details: line.details,
+        }
     }
 }
 

@@ -1,9 +1,12 @@
 //! An open session: passes on what the manager sends, and reports what has changed on the node.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::autoscale;
 use swarmlet_core::model::RuntimeKind;
+use swarmlet_core::usage::Traffic;
 use swarmlet_proto::{clock, v1};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -121,14 +124,18 @@ pub(super) async fn send_heartbeats(
     }
 }
 
-/// Sends the CPU use of the tasks until the node leaves.
-pub(super) async fn send_cpu(
+/// Sends what the tasks use and what the balancer serves, until the node leaves.
+pub(super) async fn send_usage(
     link: &Link,
     runtime: RuntimeKind,
+    sink: Arc<dyn crate::TableSink>,
     statuses: watch::Receiver<Outbox>,
     farewell: &CancellationToken,
 ) -> SessionError {
-    let mut last = Readings::default();
+    let (mut last, mut counted) = (Readings::default(), None);
+    let mut ticks =
+        tokio::time::interval_at(Instant::now() + autoscale::INTERVAL, autoscale::INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let running = statuses.borrow().running();
         // Without readings there is no report, and the leader changes nothing.
@@ -137,16 +144,38 @@ pub(super) async fn send_cpu(
             .unwrap_or_default();
         let tasks = now.since(&last);
         last = now;
-        if !tasks.is_empty()
+        let traffic = sink
+            .traffic()
+            .await
+            .and_then(|now| Some(new_clients(&now, counted.replace(now.clone())?)));
+        let traffic = traffic.unwrap_or_default();
+        let has_news = !tasks.is_empty() || !traffic.is_empty();
+        if has_news
             && !farewell.is_cancelled()
             && let Err(error) = link
-                .send(v1::agent_message::Kind::Cpu(v1::CpuReport { tasks }))
+                .send(v1::agent_message::Kind::Cpu(v1::CpuReport {
+                    tasks,
+                    traffic,
+                }))
                 .await
         {
             return error;
         }
-        tokio::time::sleep(autoscale::INTERVAL).await;
+
+        ticks.tick().await;
     }
+}
+
+type Counted = BTreeMap<String, Traffic>;
+
+fn new_clients(now: &Counted, mut earlier: Counted) -> BTreeMap<String, v1::Traffic> {
+    let recent = now
+        .iter()
+        .map(|(name, all)| (name, all.since(&earlier.remove(name).unwrap_or_default())));
+    recent
+        .filter(|(_, it)| it.requests + it.errors > 0)
+        .map(|(name, it)| (name.clone(), it.into()))
+        .collect()
 }
 
 fn table_report(report: &SinkReport) -> v1::TableReport {

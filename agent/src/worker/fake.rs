@@ -197,7 +197,7 @@ impl FakeRuntime {
 
     fn step(&self, name: &'static str, task: &TaskId) -> Result<(), RuntimeError> {
         let mut shared = self.lock();
-        if !matches!(name, "inspect" | "list" | "describe" | "alive") {
+        if !matches!(name, "inspect" | "list" | "describe" | "alive" | "logs") {
             let digits = task.as_str().trim_start_matches('0');
             shared.calls.push(format!("{name} {digits}"));
         }

@@ -29,11 +29,10 @@ impl Outbox {
 
     /// The containers that have a process.
     pub(crate) fn running(&self) -> Vec<(TaskId, ContainerStatus)> {
-        let all = self
-            .statuses
+        self.statuses
             .iter()
-            .filter_map(|(task, (_, status))| Some((task.clone(), status.container.clone()?)));
-        all.filter(|(_, container)| container.pid != 0).collect()
+            .flat_map(|(task, (_, status))| crate::task_use::running(task, status))
+            .collect()
     }
 
     fn put(&mut self, task: &TaskId, status: &TaskStatus) {

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarmlet_core::logs::kept::Ending;
 use swarmlet_core::model::{EngineNetwork, RuntimeKind, Task, TaskId, TaskPort};
 use tokio::sync::watch;
 
 use super::task_state::{Outcome, Step};
 use crate::credentials::{Credentials, Way};
+use crate::kept_logs;
 use crate::network::HostNetwork;
 use crate::runtime::plain_files::{self, PlainFile};
-use crate::runtime::{Container, Runtime, RuntimeError, Scope};
+use crate::runtime::{Container, ContainerState, Runtime, RuntimeError, Scope};
 
 /// A step with everything that it needs.
 pub(super) struct RunStep {
@@ -24,6 +26,7 @@ pub(super) struct RunStep {
     /// The secrets and configs of the containers that are to start, by the identifiers of the task's parts.
     pub(super) files: BTreeMap<TaskId, Vec<PlainFile>>,
     pub(super) grace: Duration,
+    pub(super) ending: Ending,
     pub(super) scope: Arc<Scope>,
     pub(super) runtime: Arc<dyn Runtime>,
     /// The number of the own endpoints that the balancer has, and the number that it must reach.
@@ -126,6 +129,35 @@ impl RunStep {
 
     pub(super) async fn run(mut self) -> Result<Outcome, RuntimeError> {
         self.add_credentials().await?;
+        if self.step == Step::Remove {
+            self.keep_logs().await;
+        }
+        let outcome = self.carry_out().await?;
+        let has_ended = |it: &Container| matches!(it.state, ContainerState::Exited { .. });
+        let has_ended = match &outcome {
+            Outcome::Found(found) => found.iter().any(has_ended),
+            Outcome::FoundAll(found) => found.iter().all(has_ended),
+            _ => false,
+        };
+        // A restore or a move of a volume removes ended containers without a step.
+        if has_ended
+            && self
+                .task
+                .as_ref()
+                .is_some_and(|task| !task.volumes().is_empty())
+        {
+            tokio::spawn(async move { self.keep_logs().await });
+        }
+        Ok(outcome)
+    }
+
+    async fn keep_logs(&self) {
+        if let Some(task) = &self.task {
+            kept_logs::keep(&*self.runtime, &self.scope, task, self.ending).await;
+        }
+    }
+
+    async fn carry_out(&self) -> Result<Outcome, RuntimeError> {
         if let Some(task) = self.task.as_ref().filter(|task| task.spec.has_sidecars()) {
             return self.run_group(task).await;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarmlet_core::logs::kept::Ending;
 use swarmlet_core::model::{TaskId, TaskState};
 use swarmlet_proto::clock::now;
 use tokio::time::Instant;
@@ -175,6 +176,9 @@ impl Worker {
         entry.look = false;
         entry.step = Some(step);
         let run_step = RunStep {
+            ending: task
+                .as_ref()
+                .map_or(Ending::Normal, |task| Ending::of(task, &entry.status)),
             step,
             id: id.clone(),
             task,

@@ -15,7 +15,7 @@ pub(crate) struct EventsArgs {
     /// json` shows
     #[arg(long, value_name = "TIME|INDEX", value_parser = since)]
     pub(crate) since: Option<Since>,
-    /// Show only events with type=, event=, node=, service=, task=, network=, secret=, config=, volume=, certificate=
+    /// Show only events with type=, event=, node=, service=, task=, network=, secret=, config=, volume=, certificate=, user=
     ///
     /// type= is the kind of the object, event= is what happened to it. The others are names or ids; service= and node=
     /// include tasks.

@@ -13,6 +13,7 @@ mod events;
 mod examples;
 mod exec;
 mod file;
+mod forward;
 #[cfg(target_os = "linux")]
 pub(crate) mod host;
 mod image;
@@ -31,6 +32,7 @@ mod run;
 mod service;
 mod settings;
 mod stack;
+mod stats;
 mod table;
 mod top;
 mod topics;
@@ -57,6 +59,7 @@ pub(crate) use exec::ExecArgs;
 pub(crate) use file::{
     ConfigCommand, FileCreateArgs, FileInspectArgs, FileLsArgs, FileRmArgs, SecretCommand,
 };
+pub(crate) use forward::{ForwardArgs, ForwardedPort};
 pub(crate) use image::{BuildFlags, ImageCommand, ImagePushArgs};
 pub(crate) use lb::{LbArgs, LbCommand, LbRestartArgs, LbStatusArgs};
 pub(crate) use logs::{LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs};
@@ -69,7 +72,7 @@ pub(crate) use node::{
 pub(crate) use plan::DryRunFlags;
 pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
-pub(crate) use route::RouteCommand;
+pub(crate) use route::{RouteCommand, RouteLogsArgs};
 pub(crate) use run::RunArgs;
 pub(crate) use service::{
     CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs,
@@ -80,7 +83,8 @@ pub(crate) use stack::{
     ComposeFlags, ProjectFlags, StackCommand, StackDeployArgs, StackHistoryArgs, StackLsArgs,
     StackPsArgs, StackRmArgs, StackRollbackArgs, StackServicesArgs,
 };
-pub(crate) use top::TopArgs;
+pub(crate) use stats::StatsArgs;
+pub(crate) use top::{TopArgs, UiArgs};
 pub(crate) use update::{ServiceRollbackArgs, ServiceUpdateArgs};
 pub(crate) use volume::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
 pub(crate) use volume_data::{
@@ -192,6 +196,12 @@ pub(crate) enum Command {
     ///
     /// Services with problems come first. Press l to read the log of the failed task.
     Top(TopArgs),
+    /// Serve a read-only web page about the cluster on this computer, and print its address
+    Ui(UiArgs),
+    /// Show the CPU and memory of each task, with its reservation and limit
+    ///
+    /// CPU is in cores. PEAK is the most memory that one task of the service has used in the last day.
+    Stats(StatsArgs),
     /// Manage the hosts that commands connect to by default
     #[command(subcommand)]
     Context(ContextCommand),
@@ -219,7 +229,7 @@ pub(crate) enum Command {
     /// Manage the certificates of ports that are published with tls=NAME
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Show which host names and paths lead to which services
+    /// Show which host names and paths lead to which services, and their latest requests
     #[command(subcommand)]
     Route(RouteCommand),
     /// Manage services
@@ -251,6 +261,10 @@ pub(crate) enum Command {
     /// The rules are those of `docker cp`. The image needs no shell and no tar. If no task of the
     /// service is running, the latest container is used.
     Cp(CpArgs),
+    /// Bring TCP ports of a task to this computer's loopback, until you press Ctrl-C
+    ///
+    /// The ports need not be published. Each connection goes to a task that runs at that moment.
+    Forward(ForwardArgs),
     /// Print a shell completion script
     Completion(CompletionArgs),
     /// Show or restart this node's balancer, or run a stand-alone balancer

@@ -1,4 +1,4 @@
-//! `swarmlet top`.
+//! `swarmlet top` and `swarmlet ui`.
 
 use std::time::Duration;
 
@@ -12,6 +12,14 @@ pub(crate) struct TopArgs {
     /// Time between two updates of the lists. Events and logs appear at once
     #[arg(short = 'i', long, value_name = "DURATION", value_parser = interval, default_value = "2s")]
     pub(crate) interval: Duration,
+}
+
+/// `swarmlet ui`.
+#[derive(Debug, Args)]
+pub(crate) struct UiArgs {
+    /// Port on 127.0.0.1 [default: any free port]
+    #[arg(long)]
+    pub(crate) port: Option<u16>,
 }
 
 /// More frequent updates would cost the managers more than they show.

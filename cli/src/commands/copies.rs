@@ -20,7 +20,7 @@ const REMOVAL_DEADLINE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 
 /// A state with the nodes, the records of volumes, their active operations, and the nodes' reports.
-pub(super) async fn state(client: &Client) -> Result<State, ClientError> {
+pub(crate) async fn state(client: &Client) -> Result<State, ClientError> {
     let request = v1::ListVolumesRequest { name: None };
     let answer = call(client.control().list_volumes(request)).await?;
     let records = answer

@@ -94,6 +94,7 @@ async fn show(flags: &LogFlags, wanted: v1::ReadLogsRequest, client: &Client) ->
             tail: flags.tail.0,
             details: flags.details,
         }),
+        with_removed: true,
         ..wanted
     };
     let mut lines = LogLines::new(style(flags));

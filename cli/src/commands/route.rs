@@ -1,19 +1,28 @@
-//! `route ls`.
+//! `route ls` and `route logs`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
 
 use anyhow::Result;
 use swarmlet_core::model::ServiceSpec;
 use swarmlet_core::redirects;
+use swarmlet_proto::v1::{self, read_logs_response::Kind};
 
-use crate::args::RouteCommand;
-use crate::client::Client;
-use crate::output::{Style, list, print, route_rows};
+use super::project::name::{self, Prefer};
+use crate::args::{Format, RouteCommand, RouteLogsArgs};
+use crate::client::{Client, status_error};
+use crate::log_stream;
+use crate::output::{RequestRow, Style, line, list, print, route_rows};
 
 /// Runs a `route` command.
 ///
 /// # Errors
 /// An error for the user.
 pub(crate) async fn run(command: RouteCommand, client: &Client) -> Result<()> {
-    let RouteCommand::Ls(flags) = command;
+    let flags = match command {
+        RouteCommand::Ls(flags) => flags,
+        RouteCommand::Logs(args) => return logs(args, client).await,
+    };
     let services = client.services().await?;
     let kept = services.iter().filter(|service| !service.removing);
     let specs: Vec<&ServiceSpec> = kept.map(|service| &service.spec).collect();
@@ -22,4 +31,73 @@ pub(crate) async fn run(command: RouteCommand, client: &Client) -> Result<()> {
         eprintln!("warning: {warning}");
     }
     Ok(())
+}
+
+async fn logs(mut args: RouteLogsArgs, client: &Client) -> Result<()> {
+    name::complete(
+        args.service.iter_mut().collect(),
+        &args.project,
+        Prefer::Cluster,
+        client,
+    )
+    .await?;
+    let (service, services) = match &args.service {
+        Some(name) => client
+            .service(name)
+            .await
+            .map(|it| (it.spec.name.clone(), vec![it]))?,
+        None => (String::new(), client.services().await?),
+    };
+    if route_rows(&services).is_empty() {
+        eprintln!(
+            "note: requests are kept only for ports that are published with host=, path= or tls=: see `swarmlet route ls`"
+        );
+    }
+    let request = v1::ReadLogsRequest {
+        kind: v1::LogTarget::Requests.into(),
+        requests: Some(v1::RequestFilter {
+            service,
+            only_failed: args.failed,
+        }),
+        query: Some(v1::LogQuery {
+            follow: args.follow,
+            since_ns: args.since.unwrap_or(0),
+            tail: args.tail.0,
+            ..v1::LogQuery::default()
+        }),
+        ..v1::ReadLogsRequest::default()
+    };
+    let mut stream = log_stream::open(client, request).await?;
+    let (mut hosts, mut lines) = (BTreeMap::new(), Vec::new());
+    while let Some(message) = stream
+        .message()
+        .await
+        .map_err(|status| status_error(&status))?
+    {
+        match message.kind {
+            Some(Kind::Source(source)) => drop(hosts.insert(source.task_id, source.hostname)),
+            Some(Kind::Warning(text)) => eprintln!("warning: requests are missing: {text}"),
+            Some(Kind::Lines(found)) => {
+                for one in found.lines {
+                    let row = RequestRow::new(
+                        serde_json::from_slice(&one.data)?,
+                        hosts.get(&one.task_id).cloned().unwrap_or_default(),
+                    );
+                    lines.push(line(&match args.format {
+                        Format::Table => row.to_string(),
+                        Format::Json => serde_json::to_string(&row)?,
+                    }));
+                }
+            }
+            Some(Kind::Header(_)) | None => {}
+        }
+        if args.follow {
+            match io::stdout().write_all(std::mem::take(&mut lines).concat().as_bytes()) {
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+                written => written?,
+            }
+        }
+    }
+    let first = (lines.len() as u64).saturating_sub(args.tail.0.unwrap_or(u64::MAX));
+    Ok(print(&lines[first as usize..].concat())?)
 }

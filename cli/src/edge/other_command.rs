@@ -34,7 +34,7 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "",
         &[
-            "commit", "diff", "export", "pause", "port", "rename", "stats", "unpause", "wait",
+            "commit", "diff", "export", "pause", "port", "rename", "unpause", "wait",
         ],
         "run `docker {command}` on the node of the container, which `swarmlet service ps` shows",
     ),

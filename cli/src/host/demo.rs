@@ -18,6 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::host::{DemoArgs, RuntimeArg};
 use crate::output::print;
+use crate::remote::{SocketFrom, Target};
 use image::Image;
 use nodes::Nodes;
 
@@ -48,6 +49,17 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<ExitCode> {
         && !args.exit
     {
         print(&nodes.invitation(port))?;
+        let target = Target {
+            hosts: Vec::new(),
+            socket: nodes.socket(0),
+            socket_from: SocketFrom::Flag,
+        };
+        match crate::ui::start(0, &target).await {
+            Ok(address) => print(&format!(
+                "\nWatch the cluster in a browser:\n\n    {address}\n"
+            ))?,
+            Err(error) => eprintln!("warning: the web page is not available: {error:#}"),
+        }
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}

@@ -10,9 +10,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{Context, Result};
+use swarmlet_proto::user::{UserRole, introduction, parse_name};
+
+use anyhow::{Context, Result, ensure};
 use tokio::runtime::Runtime;
 
+use crate::args::host::UserRoleArg;
 use crate::client::Client;
 use crate::host::install::settings;
 use crate::remote::{Greeting, SocketFrom, Target};
@@ -24,10 +27,31 @@ const PART: usize = 64 << 10;
 ///
 /// # Errors
 /// The daemon cannot be reached.
-pub(crate) fn run(target: &Target, runtime: &Runtime) -> Result<()> {
+pub(crate) fn run(
+    name: Option<&str>,
+    role: UserRoleArg,
+    target: &Target,
+    runtime: &Runtime,
+) -> Result<()> {
     let socket = socket(target);
-    let greeting = runtime.block_on(greeting(&socket))?;
-    let daemon = UnixStream::connect(&socket).context("cannot connect to the daemon")?;
+    let (greeting, knows_users) = runtime.block_on(greeting(&socket))?;
+    let mut daemon = UnixStream::connect(&socket).context("cannot connect to the daemon")?;
+    let role = match role {
+        UserRoleArg::View => UserRole::Viewer,
+        UserRoleArg::Admin => UserRole::Admin,
+    };
+    ensure!(
+        knows_users || role == UserRole::Admin,
+        "the daemon of version {} has no viewers: ask an administrator to finish its upgrade",
+        greeting.version
+    );
+    if knows_users {
+        let invoker = std::env::var("SUDO_USER")
+            .ok()
+            .and_then(|it| parse_name(&it).ok());
+        let name = name.or(invoker.as_deref());
+        daemon.write_all(introduction(role, name).as_bytes())?;
+    }
     let mut output = unbuffered(io::stdout().as_fd())?;
     output.write_all(greeting.to_string().as_bytes())?;
     let input = unbuffered(io::stdin().as_fd())?;
@@ -50,14 +74,17 @@ fn socket(target: &Target) -> PathBuf {
     set.map_or_else(|| target.socket.clone(), PathBuf::from)
 }
 
-/// Asks the daemon about its node.
-async fn greeting(socket: &Path) -> Result<Greeting> {
+/// Asks the daemon about its node, and whether it accepts an introduction.
+async fn greeting(socket: &Path) -> Result<(Greeting, bool)> {
     let info = Client::connect(socket).await?.info().await?;
     let role = Some(info.role).filter(|role| !role.is_empty());
-    Ok(Greeting {
-        role: role.unwrap_or(info.state),
-        version: info.program_version,
-    })
+    Ok((
+        Greeting {
+            role: role.unwrap_or(info.state),
+            version: info.program_version,
+        },
+        info.knows_users,
+    ))
 }
 
 /// The standard streams of the library hold bytes back until the end of a line.

@@ -67,7 +67,9 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
         HostCommand::Uninstall(args) => one_thread()?.block_on(install::uninstall(&args))?,
         HostCommand::Daemon(args) => return daemon(*args, socket),
         HostCommand::Halt => one_thread()?.block_on(install::halt())?,
-        HostCommand::DialStdio => dial_stdio::run(target, &one_thread()?)?,
+        HostCommand::DialStdio { name, role } => {
+            dial_stdio::run(name.as_deref(), role, target, &one_thread()?)?
+        }
         // Many of these processes run on one host, and each request needs little work, so more
         // threads would only add overhead.
         HostCommand::Whoami(args) => {

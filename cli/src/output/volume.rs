@@ -27,11 +27,11 @@ pub(crate) struct VolumeUsers {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ShownVolume {
     #[serde(flatten)]
-    volume: Volume,
+    pub(crate) volume: Volume,
     /// `in use`, `unused`, `moving`, `missing`, `replaced` and the like, or what is wrong with the node, such as `node down`.
-    state: String,
+    pub(crate) state: String,
     /// Names of the services that use the volume.
-    services: BTreeSet<String>,
+    pub(crate) services: BTreeSet<String>,
     /// Names of the tasks that may have the volume mounted.
     tasks: BTreeSet<String>,
     /// Host names of the nodes with a volume of this name that tasks do not use.

@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 use tokio::time::{sleep, timeout};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tower::service_fn;
 
 use super::SshHost;
@@ -78,7 +78,7 @@ pub(super) async fn channel(hosts: &[SshHost]) -> Result<Channel, NoHost> {
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
-    Ok(Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector))
+    Ok(swarmlet_proto::transport::command_endpoint().connect_with_connector_lazy(connector))
 }
 
 async fn connect(hosts: &[SshHost]) -> Result<Stream, NoHost> {

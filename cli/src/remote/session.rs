@@ -118,6 +118,12 @@ impl Session {
                     succeeded: code == "0",
                 });
             }
+            if super::Greeting::parse(&line).is_some() {
+                return Err(Failure::new(
+                    "your SSH key can only connect to the daemon",
+                    "use `swarmlet top` or `swarmlet ui` to see problems, or ask an administrator",
+                ));
+            }
             if text.len() < OUTPUT {
                 text.push_str(&line);
             }

@@ -24,7 +24,7 @@ const TAIL: u64 = 500;
 
 /// Something new for the screen.
 #[derive(Debug)]
-pub(super) enum News {
+pub(crate) enum News {
     /// A key, or another size of the terminal.
     Input(Input),
     /// The terminal has been closed.
@@ -45,29 +45,32 @@ pub(super) enum News {
 
 /// The objects of the cluster at one moment.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Lists {
-    pub(super) nodes: Vec<Host>,
-    pub(super) services: Vec<Service>,
-    pub(super) tasks: Vec<Task>,
+pub(crate) struct Lists {
+    pub(crate) nodes: Vec<Host>,
+    pub(crate) services: Vec<Service>,
+    pub(crate) tasks: Vec<Task>,
     /// The latest deployment of each stack.
-    pub(super) deployments: Vec<Deployment>,
+    pub(crate) deployments: Vec<Deployment>,
+    /// Empty if the leader is too old for them, like `usage`.
+    pub(crate) findings: Vec<v1::Finding>,
+    pub(crate) usage: v1::ReadUsageResponse,
     /// The balancer of the node whose daemon answers.
-    pub(super) balancer: Option<Status>,
+    pub(crate) balancer: Option<Status>,
     /// The identifier of that node.
-    pub(super) own: String,
+    pub(crate) own: String,
 }
 
 /// A node, with what only the leader knows.
 #[derive(Debug, Clone)]
-pub(super) struct Host {
-    pub(super) node: Node,
+pub(crate) struct Host {
+    pub(crate) node: Node,
     /// As in [`v1::NodeView`].
-    pub(super) manager_status: String,
-    pub(super) used: Option<v1::HostUse>,
+    pub(crate) manager_status: String,
+    pub(crate) used: Option<v1::HostUse>,
 }
 
 /// The running sources.
-pub(super) struct Feeds {
+pub(crate) struct Feeds {
     target: Target,
     news: Sender<News>,
     log: Option<JoinHandle<()>>,
@@ -75,7 +78,7 @@ pub(super) struct Feeds {
 
 impl Feeds {
     /// Starts all sources but the log.
-    pub(super) fn start(target: &Target, interval: Duration, news: Sender<News>) -> Self {
+    pub(crate) fn start(target: &Target, interval: Duration, news: Sender<News>) -> Self {
         let keys = news.clone();
         // A thread, because the terminal can only be read by waiting. It ends with the process.
         thread::spawn(move || {
@@ -97,7 +100,7 @@ impl Feeds {
     }
 
     /// Reads the log of a task instead of the previous one; `None` ends it.
-    pub(super) fn read_log(&mut self, task: Option<TaskId>) {
+    pub(crate) fn read_log(&mut self, task: Option<TaskId>) {
         if let Some(previous) = self.log.take() {
             previous.abort();
         }
@@ -114,7 +117,11 @@ async fn lists(target: Target, interval: Duration, news: Sender<News>) {
                 Some(client) => client,
                 None => target.connect().await?,
             };
-            let lists = read_lists(&connected).await?;
+            let mut lists = read_lists(&connected).await?;
+            (lists.balancer, lists.own) = (
+                read_balancer(&connected).await,
+                connected.info().await?.node_id,
+            );
             client = Some(connected);
             Ok::<_, anyhow::Error>(lists)
         };
@@ -129,9 +136,18 @@ async fn lists(target: Target, interval: Duration, news: Sender<News>) {
     }
 }
 
-async fn read_lists(client: &Client) -> Result<Lists, ClientError> {
-    let request = v1::ListNodesRequest::default();
-    let nodes = call(client.control().list_nodes(request)).await?.nodes;
+/// Everything but the balancer. The calls run at the same time, because each takes a round trip through SSH.
+pub(crate) async fn read_lists(client: &Client) -> Result<Lists, ClientError> {
+    let (mut control, mut notifications, mut usage) =
+        (client.control(), client.notifications(), client.usage());
+    let (nodes, services, tasks, deployments, findings, usage) = tokio::try_join!(
+        call(control.list_nodes(v1::ListNodesRequest::default())),
+        client.services(),
+        client.tasks("", ""),
+        if_supported(client.deployments(None)),
+        if_supported(call(notifications.list_findings(v1::NotifierRequest {}))),
+        if_supported(call(usage.read_usage(v1::ReadUsageRequest {}))),
+    )?;
     let host = |view: v1::NodeView| {
         Ok::<_, ClientError>(Host {
             node: read(view.node.ok_or_else(|| missing("node"))?)?,
@@ -139,25 +155,39 @@ async fn read_lists(client: &Client) -> Result<Lists, ClientError> {
             used: view.host,
         })
     };
-    let request = v1::BalancerStatusRequest {};
-    let balancer = call(client.local_balancer().balancer_status(request)).await;
-    // A balancer that starts has no status yet. The rest of the screen does not need it.
-    let balancer = balancer.ok().and_then(|answer| {
-        let listening = answer.generations.into_iter().next()?;
-        serde_json::from_str(&listening).ok()
-    });
-    let deployments = match client.deployments(None).await {
-        Err(ClientError::Unsupported(_)) => Vec::new(),
-        deployments => deployments?,
-    };
     Ok(Lists {
         deployments: deployments.into_iter().map(|(one, _)| one).collect(),
-        nodes: nodes.into_iter().map(host).collect::<Result<_, _>>()?,
-        services: client.services().await?,
-        tasks: client.tasks("", "").await?,
-        balancer,
-        own: client.info().await?.node_id,
+        nodes: nodes
+            .nodes
+            .into_iter()
+            .map(host)
+            .collect::<Result<_, _>>()?,
+        services,
+        tasks,
+        findings: findings.findings,
+        usage,
+        ..Lists::default()
     })
+}
+
+async fn if_supported<T: Default>(
+    answer: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    match answer.await {
+        Err(ClientError::Unsupported(_)) => Ok(T::default()),
+        answer => answer,
+    }
+}
+
+/// A balancer that starts has no status yet. The rest of the screen does not need it.
+async fn read_balancer(client: &Client) -> Option<Status> {
+    let answer = call(
+        client
+            .local_balancer()
+            .balancer_status(v1::BalancerStatusRequest {}),
+    )
+    .await;
+    serde_json::from_str(answer.ok()?.generations.first()?).ok()
 }
 
 async fn events(target: Target, news: Sender<News>) {

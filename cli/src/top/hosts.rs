@@ -10,28 +10,29 @@ use crate::output::{ago, natural};
 
 /// One column.
 #[derive(Debug, Clone)]
-pub(super) struct HostColumn {
-    pub(super) name: String,
+pub(crate) struct HostColumn {
+    pub(crate) id: NodeId,
+    pub(crate) name: String,
     /// `leader`, `manager`, `worker`, or what is wrong.
-    pub(super) state: String,
-    pub(super) level: Level,
-    pub(super) cpu: Share,
-    pub(super) memory: Share,
+    pub(crate) state: String,
+    pub(crate) level: Level,
+    pub(crate) cpu: Share,
+    pub(crate) memory: Share,
     /// Tasks that are not running come first.
-    pub(super) tasks: Vec<(String, Level)>,
+    pub(crate) tasks: Vec<(String, Level)>,
 }
 
 /// Percentages of one resource of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Share {
+pub(crate) struct Share {
     /// What all programs use; `None` if it is not known.
-    pub(super) used: Option<u64>,
+    pub(crate) used: Option<u64>,
     /// What tasks have reserved.
-    pub(super) reserved: u64,
+    pub(crate) reserved: u64,
 }
 
 /// All hosts: first those that are not ready, then by name.
-pub(super) fn columns(hosts: &[Host], tasks: &[Task], now: Timestamp) -> Vec<HostColumn> {
+pub(crate) fn columns(hosts: &[Host], tasks: &[Task], now: Timestamp) -> Vec<HostColumn> {
     let mut by_node: BTreeMap<&NodeId, Vec<&Task>> = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.is_live()) {
         if let Some(node) = &task.node {
@@ -71,6 +72,7 @@ fn column(host: &Host, tasks: &[&Task], now: Timestamp) -> HostColumn {
         tasks.iter().map(|task| (task.name(), of(task))).collect();
     shown.sort_by(|(a, a_level), (b, b_level)| a_level.cmp(b_level).then_with(|| natural(a, b)));
     HostColumn {
+        id: node.id.clone(),
         name: node.description.hostname.clone(),
         state,
         level,
@@ -86,7 +88,7 @@ fn column(host: &Host, tasks: &[&Task], now: Timestamp) -> HostColumn {
     }
 }
 
-fn state(host: &Host, now: Timestamp) -> (String, Level) {
+pub(crate) fn state(host: &Host, now: Timestamp) -> (String, Level) {
     let Host {
         node,
         manager_status,
@@ -113,7 +115,7 @@ fn state(host: &Host, now: Timestamp) -> (String, Level) {
     }
 }
 
-fn of(task: &Task) -> Level {
+pub(crate) fn of(task: &Task) -> Level {
     match task.status.state {
         TaskState::Running if task.is_healthy() => Level::Good,
         TaskState::Running => Level::Bad,

@@ -16,13 +16,15 @@
 //! - If the daemon is gone, the last screen stays, and says that it is out of date.
 
 mod balancer;
-mod feed;
-mod hosts;
+pub(crate) mod events;
+pub(crate) mod feed;
+pub(crate) mod hosts;
 mod layout;
 mod log;
-mod model;
+pub(crate) mod model;
+pub(crate) mod problems;
 mod screen;
-mod services;
+pub(crate) mod services;
 #[cfg(test)]
 mod tests;
 

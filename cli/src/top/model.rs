@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use ratatui::crossterm::event::{Event as Input, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
-use swarmlet_core::model::{DeploymentState, NodeState, ServiceId, TaskId, Timestamp};
+use swarmlet_core::model::{NodeState, ServiceId, TaskId, Timestamp};
 use swarmlet_proto::v1;
 
 use super::balancer::{EndpointLine, Samples};
@@ -13,14 +13,14 @@ use super::log::LogView;
 use super::services::{self, ServiceLine};
 
 /// Number of events that are kept for tall terminals.
-pub(super) const EVENTS: usize = 100;
+pub(crate) const EVENTS: usize = 100;
 
 /// Number of lines by which page up and down scroll a log.
 const PAGE: usize = 20;
 
 /// How much attention something needs. The order is that of the lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub(crate) enum Level {
     Bad,
     /// It is about to change.
     Busy,
@@ -42,8 +42,10 @@ pub(super) struct Model {
     pub(super) now: Timestamp,
     /// The first line of the screen.
     pub(super) summary: String,
-    /// Lines about whole stacks, between the summary and the services. The most important one is first.
-    pub(super) stacks: Vec<(String, Level)>,
+    /// What the lines of services do not show. The most important one is first.
+    pub(super) problems: Vec<(String, Level)>,
+    /// Whether the CPU and memory of the selected service fill the screen.
+    pub(super) shows_usage: bool,
     pub(super) services: Vec<ServiceLine>,
     pub(super) hosts: Vec<HostColumn>,
     /// The number of hosts that are left of the screen.
@@ -104,7 +106,10 @@ impl Model {
 
     fn update(&mut self, lists: Lists) {
         self.trouble = None;
-        self.stacks = stacks(&lists);
+        let problems = super::problems::all(&lists)
+            .into_iter()
+            .filter(|it| it.service.is_none());
+        self.problems = problems.map(|it| (it.text, it.level)).collect();
         self.services = services::lines(&lists, self.now);
         self.hosts = hosts::columns(&lists.nodes, &lists.tasks, self.now);
         self.first_host = self.first_host.min(self.hosts.len().saturating_sub(1));
@@ -147,6 +152,10 @@ impl Model {
                 _ => {}
             },
             None => match key.code {
+                KeyCode::Esc | KeyCode::Char('q' | 's') if self.shows_usage => {
+                    self.shows_usage = false
+                }
+                KeyCode::Char('s') => self.shows_usage = true,
                 KeyCode::Char('q') => return Wish::Quit,
                 KeyCode::Char('l') | KeyCode::Enter => return self.open_log(),
                 KeyCode::Up | KeyCode::Char('k') => self.select(self.selected().saturating_sub(1)),
@@ -180,25 +189,7 @@ impl Model {
     }
 }
 
-/// The stacks whose latest deployment has failed or still runs.
-fn stacks(lists: &Lists) -> Vec<(String, Level)> {
-    let lines = lists.deployments.iter().filter_map(|one| {
-        let text = format!(
-            "stack {}: deployment {} {}",
-            one.stack, one.number, one.state
-        );
-        match (&one.failure, one.state) {
-            (Some(failure), _) => Some((format!("{text}: {}", failure.reason), Level::Bad)),
-            (None, DeploymentState::Running) => Some((text, Level::Busy)),
-            (None, _) => None,
-        }
-    });
-    let mut lines: Vec<_> = lines.collect();
-    lines.sort_by_key(|(_, level)| *level);
-    lines
-}
-
-fn summary(lists: &Lists) -> String {
+pub(crate) fn summary(lists: &Lists) -> String {
     let ready = |state| {
         let nodes = lists.nodes.iter();
         nodes

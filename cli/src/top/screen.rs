@@ -7,19 +7,23 @@ use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::Span;
 use swarmlet_core::model::{Timestamp, printable};
-use swarmlet_proto::v1;
 
 use super::balancer::EndpointLine;
+use super::events::{event_line, time};
 use super::hosts::{HostColumn, Share};
 use super::layout::heights;
 use super::log::LogView;
 use super::model::{Level, Model};
+use crate::output::{Row, usage::UsageRow};
 
 /// A smaller terminal has no room for a table.
 const LEAST: (u16, u16) = (40, 10);
 
 /// Width of a host's column: enough for its percentages.
 const HOST_WIDTH: usize = 26;
+
+/// A narrower terminal needs its room for the cause of a failure, and shows CPU and memory only on request.
+const WIDE: usize = 100;
 
 /// Space between two columns of a table.
 const GAP: usize = 2;
@@ -28,7 +32,7 @@ const GAP: usize = 2;
 const MORE: &str = "…";
 
 const OVERVIEW_KEYS: &str =
-    "q quit  up/down service  l its log, of a failed task first  left/right hosts";
+    "q quit  up/down service  l its log  s CPU and memory  left/right hosts";
 const LOG_KEYS: &str = "q back  tab next task  up/down, page up/down, home/end scroll";
 
 /// Draws everything.
@@ -45,6 +49,7 @@ pub(super) fn draw(model: &Model, area: Rect, buffer: &mut Buffer) {
     }
     match &model.log {
         Some(log) => screen.log(log),
+        None if model.shows_usage => screen.usage(model),
         None => screen.overview(model),
     }
     screen.row = screen.rows() - 1;
@@ -52,6 +57,7 @@ pub(super) fn draw(model: &Model, area: Rect, buffer: &mut Buffer) {
     match (trouble, &model.log) {
         (Some(reason), _) => screen.line(&format!("OUT OF DATE: {reason}"), of(Level::Bad)),
         (None, Some(_)) => screen.line(LOG_KEYS, dim()),
+        (None, None) if model.shows_usage => screen.line("q back  up/down service", dim()),
         (None, None) => screen.line(OVERVIEW_KEYS, dim()),
     }
 }
@@ -125,7 +131,7 @@ impl Screen<'_> {
         );
         self.put(width + 1, time.len(), &time, Style::new());
         self.row += 1;
-        self.stacks(model);
+        self.problems(model);
         let hosts = hosts_that_fit(self.columns());
         let shown = || model.hosts.iter().skip(model.first_host).take(hosts);
         let task_rows = |host: &HostColumn| words(&host.tasks, HOST_WIDTH - GAP).len();
@@ -143,12 +149,12 @@ impl Screen<'_> {
     }
 
     /// They get at most a third of the rows that the other parts can spare.
-    fn stacks(&mut self, model: &Model) {
+    fn problems(&mut self, model: &Model) {
         let room = self.rows().saturating_sub(LEAST.1.into()) / 3;
-        for (position, (text, level)) in model.stacks.iter().enumerate().take(room) {
-            match model.stacks.len() - position {
+        for (position, (text, level)) in model.problems.iter().enumerate().take(room) {
+            match model.problems.len() - position {
                 left @ 2.. if position + 1 == room => {
-                    self.line(&format!("+{left} more stacks"), dim())
+                    self.line(&format!("+{left} more problems"), dim())
                 }
                 _ => self.line(text, of(*level)),
             }
@@ -157,13 +163,25 @@ impl Screen<'_> {
 
     fn services(&mut self, model: &Model, height: usize) {
         let end = self.row + height;
-        let rows: Vec<[&str; 3]> = model
+        let rows: Vec<[&str; 5]> = model
             .services
             .iter()
-            .map(|line| [line.name.as_str(), &line.tasks, &line.state])
+            .map(|line| {
+                [
+                    line.name.as_str(),
+                    &line.tasks,
+                    &line.cpu,
+                    &line.memory,
+                    &line.state,
+                ]
+            })
             .collect();
-        let widths = widths(["SERVICE", "TASKS", ""], &rows, [self.columns() / 2, 30, 0]);
-        let header = row(["SERVICE", "TASKS", "STATE"], widths);
+        let headers = ["SERVICE", "TASKS", "CPU", "MEMORY", "STATE"];
+        let mut widths = widths(headers, &rows, [self.columns() / 2, 30, 10, 10, 0]);
+        if self.columns() < WIDE {
+            widths[2..4].fill(0);
+        }
+        let header = row(headers, widths);
         let room = height.saturating_sub(1);
         self.header(&format!("  {header}"), rows.len().saturating_sub(room));
         if rows.is_empty() {
@@ -279,8 +297,33 @@ impl Screen<'_> {
         let first = model.events.len().saturating_sub(room);
         for event in model.events.iter().skip(first) {
             let (text, level) = event_line(event);
-            self.line(&text, of(level));
+            self.line(
+                &format!("{} {text}", time(Timestamp(event.at_ms))),
+                of(level),
+            );
         }
+    }
+
+    /// The containers of the selected service.
+    fn usage(&mut self, model: &Model) {
+        let rows = model
+            .services
+            .get(model.selected())
+            .into_iter()
+            .flat_map(|it| &it.containers);
+        let cells = Vec::from_iter(rows.map(Row::cells));
+        let (table, room) = (
+            crate::output::columns(UsageRow::HEADERS, &cells),
+            self.rows().saturating_sub(2),
+        );
+        let mut lines = table.lines();
+        self.header(
+            lines.next().unwrap_or_default(),
+            cells.len().saturating_sub(room),
+        );
+        lines
+            .take(room)
+            .for_each(|text| self.line(text, Style::new()));
     }
 
     fn log(&mut self, log: &LogView) {
@@ -340,7 +383,7 @@ fn row<const N: usize>(cells: [&str; N], widths: [usize; N]) -> String {
     for (position, (cell, width)) in cells.into_iter().zip(widths).enumerate() {
         if position + 1 == N {
             line.push_str(cell);
-        } else {
+        } else if width > 0 {
             let text = fitted(cell, width);
             line.push_str(&format!("{text:<width$}", width = width + GAP));
         }
@@ -375,51 +418,6 @@ fn words(names: &[(String, Level)], width: usize) -> Vec<(String, Level)> {
         }
     }
     lines
-}
-
-/// `19:41:02 task web.2 die on host2: exit status 1`.
-fn event_line(event: &v1::Event) -> (String, Level) {
-    let detail = |name: &str| event.details.get(name).map_or("", String::as_str);
-    let v1::Event {
-        kind,
-        name,
-        action,
-        reason,
-        ..
-    } = event;
-    let mut text = format!("{} {kind} {name} {action}", time(Timestamp(event.at_ms)));
-    if kind == "task" && !detail("node").is_empty() {
-        text += &format!(" on {}", detail("node"));
-    }
-    if reason.is_empty() {
-        let changed = event.details.iter().filter(|(key, _)| key.contains('.'));
-        let changed: Vec<String> = changed
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        if !changed.is_empty() {
-            text += &format!(": {}", changed.join(" "));
-        }
-    } else {
-        text += &format!(
-            ": {}",
-            reason.split_whitespace().collect::<Vec<_>>().join(" ")
-        );
-    }
-    let is_bad = matches!(detail("state"), "failed" | "rejected" | "orphaned")
-        || matches!(detail("state.new"), "unknown" | "down")
-        || matches!(
-            detail("updatestate.new"),
-            "paused" | "rollback_started" | "rollback_paused"
-        )
-        || action.ends_with(": unhealthy")
-        || event.details.contains_key("problem.new");
-    (text, if is_bad { Level::Bad } else { Level::Good })
-}
-
-/// Hours, minutes and seconds in UTC, like all times that swarmlet prints.
-fn time(at: Timestamp) -> String {
-    let text = at.to_string();
-    text.get(11..19).unwrap_or_default().to_owned()
 }
 
 fn of(level: Level) -> Style {

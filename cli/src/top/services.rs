@@ -8,32 +8,38 @@ use swarmlet_core::model::{Service, ServiceId, Task, TaskId, TaskState, Timestam
 use super::feed::Lists;
 use super::model::Level;
 use crate::output::natural;
+use crate::output::usage::{self, UsageRow};
 
 /// One line of the list.
 #[derive(Debug, Clone)]
-pub(super) struct ServiceLine {
-    pub(super) id: ServiceId,
-    pub(super) name: String,
+pub(crate) struct ServiceLine {
+    pub(crate) id: ServiceId,
+    pub(crate) name: String,
     /// Running and wanted tasks.
-    pub(super) tasks: String,
-    pub(super) level: Level,
+    pub(crate) tasks: String,
+    pub(crate) level: Level,
+    /// The sums over `containers`.
+    pub(crate) cpu: String,
+    pub(crate) memory: String,
+    pub(crate) containers: Vec<UsageRow>,
+    pub(crate) advice: Option<String>,
     /// Its condition, with the cause.
-    pub(super) state: String,
+    pub(crate) state: String,
     /// Tasks with logs: failed ones first, the last failure before earlier ones.
-    pub(super) logs: Vec<LoggedTask>,
+    pub(crate) logs: Vec<LoggedTask>,
 }
 
 /// A task whose log can be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LoggedTask {
-    pub(super) id: TaskId,
-    pub(super) name: String,
+pub(crate) struct LoggedTask {
+    pub(crate) id: TaskId,
+    pub(crate) name: String,
     /// Its state, with the error if there is one.
-    pub(super) state: String,
+    pub(crate) state: String,
 }
 
 /// All services.
-pub(super) fn lines(lists: &Lists, now: Timestamp) -> Vec<ServiceLine> {
+pub(crate) fn lines(lists: &Lists, now: Timestamp) -> Vec<ServiceLine> {
     let services = lists.services.iter();
     let mut lines: Vec<ServiceLine> = services.map(|service| line(service, lists, now)).collect();
     lines.sort_by(|a, b| {
@@ -44,10 +50,14 @@ pub(super) fn lines(lists: &Lists, now: Timestamp) -> Vec<ServiceLine> {
     lines
 }
 
-fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceLine {
+pub(crate) fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceLine {
     let nodes = lists.nodes.iter().map(|host| &host.node);
-    let condition = condition::of(service, &lists.tasks, nodes, now);
+    let condition = condition::of(service, &lists.tasks, nodes.clone(), now);
     let own = lists.tasks.iter().filter(|task| task.service == service.id);
+    let containers = usage::rows(own.clone(), nodes, &lists.usage);
+    let sum = |of: fn(&UsageRow) -> Option<u64>| {
+        containers.iter().filter_map(of).reduce(u64::saturating_add)
+    };
     let mut logged: Vec<&Task> = own.filter(|task| task.node.is_some()).collect();
     let rank = |task: &Task| match task {
         _ if has_failed(task) => 0,
@@ -59,10 +69,23 @@ fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceLine {
     let level = match &condition.detail {
         _ if word.is_problem() => Level::Bad,
         None if word.is_as_asked() => Level::Good,
+        // The detail of such a job is its next run.
+        _ if word.is_as_asked() && service.spec.is_triggered() => Level::Good,
         _ => Level::Busy,
     };
     ServiceLine {
         id: service.id.clone(),
+        cpu: usage::or_dash(sum(|it| it.nano_cpus), usage::cores),
+        memory: usage::or_dash(sum(|it| it.memory_bytes), usage::memory),
+        containers,
+        advice: condition.advice.or_else(|| {
+            (word == condition::Word::RolledBack).then(|| {
+                format!(
+                    "read `swarmlet service logs {}`, then deploy a corrected version",
+                    service.spec.name
+                )
+            })
+        }),
         name: service.spec.name.clone(),
         tasks: condition.counts.to_string(),
         level,
@@ -74,7 +97,7 @@ fn line(service: &Service, lists: &Lists, now: Timestamp) -> ServiceLine {
     }
 }
 
-fn has_failed(task: &Task) -> bool {
+pub(crate) fn has_failed(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
 }
 

@@ -138,6 +138,8 @@ fn cluster() -> Lists {
     failed.desired = TaskState::Shutdown;
     failed.status.error = Some("exit status 1".to_owned());
     Lists {
+        findings: Vec::new(),
+        usage: v1::ReadUsageResponse::default(),
         deployments: Vec::new(),
         own: nodes[0].node.id.to_string(),
         balancer: Some(balancer(&tasks[5..8], 100, 2)),
@@ -227,10 +229,10 @@ fn the_documentation_shows_the_overview() {
         std::fs::read_to_string(path).unwrap()
     };
     let screen = read("src/top/screens/overview-80x24.txt");
-    let is_shown = read("../docs/troubleshooting.md").contains(&format!("```\n{screen}```\n"));
+    let is_shown = read("../docs/monitoring.md").contains(&format!("```\n{screen}```\n"));
     assert!(
         is_shown,
-        "copy this screen to docs/troubleshooting.md:\n{screen}"
+        "copy this screen to docs/monitoring.md:\n{screen}"
     );
 }
 
@@ -330,13 +332,13 @@ fn nothing_is_left_out_without_a_sign() {
     let port = "[2001:db8::1234]:65535/udp";
     model.endpoints = vec![model.endpoints[0].clone(); 30];
     model.endpoints[0].port = port.to_owned();
-    model.stacks = vec![("stack shop".to_owned(), Level::Good); 9];
+    model.problems = vec![("stack shop".to_owned(), Level::Good); 9];
     let shown = text(&drawn(&model, 80, 24));
     let count = |part: &str| shown.lines().filter(|line| line.contains(part)).count();
     let has = |part: &str| assert!(shown.contains(part), "no {part:?} in\n{shown}");
     has(port);
     has("lon…");
-    has(&format!("+{} more stacks", 9 - count("stack shop")));
+    has(&format!("+{} more problems", 9 - count("stack shop")));
     has(&format!("+{} more\n", 39 - 1 - count("  long")));
     has(&format!("+{} more\n", 30 - count("/s ")));
     for height in 0..30 {

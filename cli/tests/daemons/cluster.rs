@@ -269,6 +269,41 @@ impl Cluster {
         output
     }
 
+    /// Runs a command without spaces in its arguments on the first node. It must succeed.
+    #[track_caller]
+    pub(crate) fn typed(&self, line: &str) -> String {
+        self.ok(0, &Vec::from_iter(line.split(' '))).stdout
+    }
+
+    /// Repeats such a command until it prints a text.
+    #[track_caller]
+    pub(crate) fn prints(&self, line: &str, expected: &str) {
+        wait_until(expected, || {
+            let output = self.run(0, &Vec::from_iter(line.split(' ')));
+            output
+                .stdout
+                .contains(expected)
+                .then_some(())
+                .ok_or_else(|| format!("{output:?}"))
+        });
+    }
+
+    /// Starts a command that does not end, and returns its first line.
+    pub(crate) fn background(&self, args: &[&str]) -> (Daemon, String) {
+        let mut child = Daemon(
+            self.command(0, args)
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        );
+        let first = BufReader::new(child.0.stdout.as_mut().unwrap())
+            .lines()
+            .next()
+            .unwrap()
+            .unwrap();
+        (child, first)
+    }
+
     /// Starts the daemon of a node that is on disk.
     pub(crate) fn start_daemon(&self, node: usize) -> Daemon {
         self.start_daemon_of(env!("CARGO_BIN_EXE_swarmlet").as_ref(), node)

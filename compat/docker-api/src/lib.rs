@@ -43,5 +43,5 @@ mod spec;
 mod tls;
 
 pub use api::{Api, Membership};
-pub use server::serve;
+pub use server::{USER, serve};
 pub use tls::{TlsError, TlsPort};

@@ -11,6 +11,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use swarmlet_proto::transport::Quota;
+use swarmlet_proto::user::{User, UserRole};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
@@ -38,6 +39,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Time for the last answers, such as that to `swarm leave`.
 const GRACE: Duration = Duration::from_millis(500);
+
+tokio::task_local! {
+    /// The user of the request that is being answered. The daemon records the calls that result from it.
+    pub static USER: User;
+}
 
 /// Serves the API until `stop` is cancelled.
 pub async fn serve(
@@ -110,16 +116,24 @@ async fn connection(
     permit: Arc<()>,
     stop: CancellationToken,
 ) {
+    let user = match &stream {
+        Either::Left(local) => local.peer_cred().map(User::of_process),
+        Either::Right(remote) => remote.get_ref().0.peer_addr().map(|peer| User {
+            name: format!("tls@{}", peer.ip()),
+            role: UserRole::Admin,
+        }),
+    };
+    let Ok(user) = user else { return };
     // The stream owns the permit, because it outlives this function after an upgrade.
     let stream = InspectReader::new(stream, move |_: &[u8]| {
         let _held = &permit;
     });
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(client);
-        let api = api.clone();
-        Box::pin(async move {
+        let (api, user) = (api.clone(), user.clone());
+        Box::pin(USER.scope(user, async move {
             Ok::<_, Infallible>(endpoints::answer(&api, request.map(Body::new)).await)
-        })
+        }))
     });
     let mut builder = Builder::new();
     builder

@@ -4,6 +4,7 @@
 //! are therefore translated into this model, and need no separate one. `Serialize` uses Docker's names
 //! (`PascalCase`) for `inspect` and `--format json`.
 
+mod act;
 mod autoscale;
 mod aws_role;
 mod aws_secret;
@@ -77,6 +78,7 @@ mod variable;
 mod volume;
 mod volume_report;
 
+pub use act::Act;
 pub use autoscale::{Autoscale, Scaling};
 pub use aws_role::RoleArn;
 pub use aws_secret::AwsSecret;

@@ -82,7 +82,7 @@ pub fn choose<'a>(
         nodes.filter(|(_, node)| node.status.state == NodeState::Ready)
     };
     let best = ready().min_by_key(|(task, node)| {
-        let stays = task.desired == TaskState::Running;
+        let stays = task.desired == TaskState::Running && task.draining.is_none();
         (
             Reverse((stays, task.is_healthy())),
             node.id != *near,

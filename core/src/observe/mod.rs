@@ -6,3 +6,5 @@ pub mod exec;
 pub mod findings;
 pub mod logs;
 pub mod notifications;
+pub mod usage;
+pub mod viewer;

@@ -24,6 +24,10 @@ use crate::model::{
 use crate::state::State;
 use gate::Gate;
 
+/// Nodes with this schema keep logs and requests, forward ports, and know viewers. None of this is in the state, so it is
+/// no [`Feature`].
+pub const OBSERVATION: u32 = 3;
+
 /// Raises the schema to the newest version that this program and every manager support.
 #[must_use]
 pub fn advance(state: &State) -> Option<Command> {

@@ -37,3 +37,4 @@ mod tour;
 mod updates;
 mod upgrade;
 mod volume_data;
+mod web_page;

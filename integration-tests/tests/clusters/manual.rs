@@ -28,6 +28,7 @@ use Example::{DoesNotRun, RunsAfter};
 const AS_IT_IS: &str = "true";
 const A_DOCKERFILE: &str = r"printf 'FROM nginx\nCOPY compose.yaml /\n' >Dockerfile; printf '*\n!compose.yaml\n' >.dockerignore";
 const NO_SERVICES: &str = "swarmlet service ls --quiet | xargs swarmlet service rm";
+const KEY_OF_ALICE: &str = "cp key.pub alice.pub";
 const NO_CLUSTER: &str = "swarmlet down --yes";
 
 /// Every page, in the order in which the examples run. An entry with an anchor means the example of that section.
@@ -48,9 +49,11 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/guards.md", RunsAfter(NO_SERVICES)),
     ("docs/kernel-path.md", RunsAfter(NO_SERVICES)),
     ("docs/ports.md", RunsAfter(NO_SERVICES)),
-    // These three use the service `web` of the page before.
+    // These five use the service `web` of the page before.
     ("docs/balancer.md#stand-alone", RunsAfter(AS_IT_IS)),
     ("docs/troubleshooting.md", RunsAfter(AS_IT_IS)),
+    ("docs/monitoring.md#cpu-and-memory", RunsAfter(AS_IT_IS)),
+    ("docs/access.md", RunsAfter(KEY_OF_ALICE)),
     ("docs/operation.md", RunsAfter(AS_IT_IS)),
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
     (

@@ -30,6 +30,7 @@ const STEPS: &[Step] = &[
     ("upgrade", upgrade::disturbs_no_client),
     ("update", shop::updates_a_slow_starter),
     ("script", shop::executes_a_config),
+    ("watch", shop::is_measured_and_forwarded),
     ("doctor", cluster::has_no_problem),
     ("reboot", cluster::survives_reboots),
     ("volume", volume::is_restored_and_moved),

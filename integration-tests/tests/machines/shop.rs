@@ -90,6 +90,20 @@ pub(crate) fn executes_a_config(laptop: &Laptop) -> Result<()> {
     Ok(())
 }
 
+/// The daemon's unit must let it read control groups, and enter the network of a container.
+pub(crate) fn is_measured_and_forwarded(laptop: &Laptop) -> Result<()> {
+    eventually("the memory of a task", || {
+        laptop.done("swarmlet stats script | grep MiB")
+    })?;
+    let page = laptop.done(
+        "swarmlet forward script 18080:8080 >&2 &
+         trap \"kill $!\" EXIT
+         curl -fsS --noproxy '*' --max-time 120 --retry 6 --retry-connrefused 127.0.0.1:18080",
+    )?;
+    ensure!(page == "started", "{page}");
+    Ok(())
+}
+
 /// Sends requests to a port of both machines in turn.
 pub(crate) fn start_load(laptop: &Laptop, port: u16) -> Result<RunningLoad> {
     let targets = laptop

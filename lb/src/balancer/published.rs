@@ -16,7 +16,7 @@ use crate::{
     https::{Front, Gate, Https},
     port::{Endpoint, Port, find_removed},
     shared::Shared,
-    status::{ListenerStatus, PortError, RouteStatus},
+    status::{ListenerStatus, PortError, RouteStatus, Served},
     table::{ListenAddress, Listener, Protocol, Redirected},
     udp::Udp,
 };
@@ -176,6 +176,21 @@ impl Published {
                 ..self.status_of(port, listener.names().to_vec())
             })
             .collect()
+    }
+
+    /// Unlike the status, this does not grow with the number of endpoints.
+    pub(super) fn served(&self) -> impl Iterator<Item = Served> {
+        self.listeners.iter().filter_map(|(listener, port)| {
+            let mut served = Served::default();
+            match listener.is_http() {
+                true => served.requests = port.requests.read(),
+                false => (served.connections, served.unserved) = (port.accepted(), port.unserved()),
+            }
+            (served.connections + served.requests.total() > 0).then(|| Served {
+                service: port.edge().service.clone(),
+                ..served
+            })
+        })
     }
 
     fn status_of(&self, port: &Port, names: Vec<String>) -> ListenerStatus {

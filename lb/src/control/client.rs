@@ -18,7 +18,7 @@ use super::wire::{
 use crate::{
     event::Event,
     settings::Settings,
-    status::{Ack, Status, Summary},
+    status::{Ack, RecentRequest, RequestQuery, Served, Status, Summary},
     table::Table,
 };
 
@@ -187,6 +187,33 @@ impl Client {
     pub async fn summary(&mut self) -> Result<Summary, ClientError> {
         match self.call(Request::Summary).await? {
             Reply::Summary(summary) => Ok(summary),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The counters of the listeners that have had clients.
+    ///
+    /// # Errors
+    ///
+    /// If the connection fails. A balancer of version 0.2 closes it.
+    pub async fn served(&mut self) -> Result<Vec<Served>, ClientError> {
+        match self.call(Request::Served).await? {
+            Reply::Served(served) => Ok(served),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The latest HTTP requests, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::served`].
+    pub async fn requests(
+        &mut self,
+        query: RequestQuery,
+    ) -> Result<Vec<RecentRequest>, ClientError> {
+        match self.call(Request::Requests(query)).await? {
+            Reply::Requests(requests) => Ok(requests),
             other => Err(unexpected(&other)),
         }
     }

@@ -313,6 +313,8 @@ impl Conversation<'_> {
                 extension: service.extension_status(),
                 ..service.balancer.summary().await?
             }),
+            Request::Served => Reply::Served(service.balancer.served().await?),
+            Request::Requests(query) => Reply::Requests(service.balancer.requests(query).await?),
             Request::Subscribe => {
                 self.subscription = Some(service.events.subscribe());
                 Reply::Subscribed

@@ -18,7 +18,7 @@ pub(super) use super::descriptors::MAX_PER_FRAME;
 use crate::{
     event::Event,
     settings::Settings,
-    status::{Ack, Status, Summary},
+    status::{Ack, RecentRequest, RequestQuery, Served, Status, Summary},
     table::Table,
 };
 
@@ -51,6 +51,8 @@ pub(crate) enum Request {
     SetTable(Table),
     Status,
     Summary,
+    Served,
+    Requests(RequestQuery),
     Subscribe,
     /// Asks for duplicates of the listening sockets that were opened after this
     /// id; 0 for all.
@@ -118,6 +120,8 @@ pub(crate) enum Reply {
     Applied(Ack),
     Status(Box<Status>),
     Summary(Summary),
+    Served(Vec<Served>),
+    Requests(Vec<RecentRequest>),
     Subscribed,
     /// The oldest of the requested sockets, at most [`MAX_PER_FRAME`].
     Sockets(Vec<SocketLabel>),

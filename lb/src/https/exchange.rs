@@ -1,6 +1,7 @@
-//! The accounts of one request: the counters of its route and its endpoint, and the access log.
+//! The accounts of one request: the counters of its route and its endpoint, the latest requests, and the access log.
 
 use std::{
+    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -11,6 +12,8 @@ use super::session::Session;
 use crate::{
     access::{Log, RequestRecord},
     port::{Endpoint, Finished, Port, Visitor, Watch},
+    recent::{Buffers, cut},
+    status::RecentRequest,
 };
 
 /// The status of a request whose client has left before the response, as in nginx.
@@ -30,6 +33,8 @@ pub(super) struct Exchange {
     reply: Option<(u16, Duration)>,
     has_failed: bool,
     logged: Option<(Arc<Log>, Box<RequestRecord>)>,
+    /// Present until it is dropped.
+    recent: Option<(Arc<Buffers>, Box<RecentRequest>)>,
 }
 
 impl Exchange {
@@ -44,8 +49,13 @@ impl Exchange {
             );
             (log, Box::new(record))
         });
+        let mut recent = client.worker.recent.begin();
+        recent.client = Some(session.addresses.source.ip());
+        recent.method.push_str(cut(request.method().as_str()));
+        recent.path.push_str(cut(request.uri().path()));
         Self {
             begun: Instant::now(),
+            recent: Some((Arc::clone(&client.worker.recent), recent)),
             route: None,
             sent: None,
             visitor: None,
@@ -61,6 +71,20 @@ impl Exchange {
     pub(super) fn log(&mut self, note: impl FnOnce(&mut RequestRecord)) {
         if let Some((_, record)) = &mut self.logged {
             note(record);
+        }
+    }
+
+    pub(super) fn note_host(&mut self, host: &str) {
+        self.log(|record| record.note_host(host));
+        if let Some((_, recent)) = &mut self.recent {
+            recent.host.push_str(cut(host));
+        }
+    }
+
+    /// The client that a trusted proxy names.
+    pub(super) fn note_client(&mut self, client: Option<IpAddr>) {
+        if let Some((_, recent)) = &mut self.recent {
+            recent.client = client;
         }
     }
 
@@ -131,6 +155,18 @@ impl Drop for Exchange {
         if let Some(port) = &self.route {
             let counted = if self.has_failed { 500 } else { status };
             port.requests.count(counted, latency);
+        }
+        if let Some((buffers, mut recent)) = self.recent.take() {
+            if let Some(port) = &self.route {
+                recent.service.push_str(&port.edge().service);
+            }
+            if let Some((endpoint, _)) = &self.sent {
+                recent.endpoint.push_str(&endpoint.id);
+            }
+            recent.status = status;
+            recent.latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+            recent.has_failed = self.has_failed || status >= 500;
+            buffers.end(recent);
         }
         if let Some((log, mut record)) = self.logged.take() {
             let endpoint = self.sent.as_ref().map(|(endpoint, _)| endpoint);

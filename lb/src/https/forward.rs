@@ -72,7 +72,7 @@ async fn forward(
     let turn = session.turn().await;
     let (mut head, body) = request.into_parts();
     let host = headers::take_host(&mut head)?;
-    exchange.log(|record| record.note_host(host.host()));
+    exchange.note_host(host.host());
     let found = |route: &Route| {
         exchange.note_route(&route.port);
         let client = &session.client;
@@ -157,6 +157,10 @@ fn prepare(
         && let Some(list) = head.headers.get(headers::FORWARDED_FOR)
     {
         exchange.log(|record| record.note_forwarded_for(list.as_bytes()));
+        let peer = session.addresses.source.ip();
+        exchange.note_client(super::forwarded::client(&head.headers, peer, |ip| {
+            route.trusts(ip)
+        }));
     }
     Ok(body)
 }

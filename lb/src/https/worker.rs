@@ -17,7 +17,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Https, client::Client, lock, pool::Pool};
-use crate::{shared::Shared, tcp_info::TcpInfoReader};
+use crate::{recent::Buffers, shared::Shared, tcp_info::TcpInfoReader};
 
 /// Time for reset connections to release their memory, before more are chosen.
 const SHED_PAUSE: Duration = Duration::from_millis(10);
@@ -27,6 +27,7 @@ pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
     pub(super) runtime: Handle,
     pub(super) pool: Pool,
+    pub(super) recent: Arc<Buffers>,
     pub(super) parting: CancellationToken,
     pub(super) tcp_info: Mutex<TcpInfoReader>,
     /// Notified when the memory budget is exceeded.
@@ -45,6 +46,7 @@ impl Worker {
             pool: Pool::new(Arc::clone(&https.shared), parting.clone()),
             parting,
             tcp_info: Mutex::default(),
+            recent: https.shared.recent.for_thread(),
             over_budget: Notify::new(),
             clients: Mutex::default(),
         });

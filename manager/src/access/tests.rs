@@ -167,7 +167,7 @@ fn every_rpc_has_one_row_and_every_row_an_rpc() {
 fn only_verdicts_are_reads_of_users_that_need_the_leader() {
     let reads = RPCS
         .iter()
-        .filter(|rpc| rpc.socket == Socket::Open && rpc.effect == Effect::Reads);
+        .filter(|rpc| rpc.socket != Socket::Closed && rpc.effect == Effect::Reads);
     let names: Vec<&str> = reads
         .filter(|rpc| matches!(rpc.answerer, Answerer::Leader | Answerer::LeaderDirectly))
         .map(|rpc| rpc.name)

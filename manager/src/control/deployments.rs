@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use swarmlet_core::apply::Rejection;
@@ -16,6 +17,7 @@ use swarmlet_core::plan::{Change, stack_change};
 use swarmlet_core::random::Random;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
+use swarmlet_proto::rpc::USER_KEY;
 use swarmlet_proto::server_certificate::check_port_secret;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change as Request;
@@ -275,6 +277,16 @@ fn available(state: &State) -> Result<(), Status> {
 
 pub(super) fn deployment_id(text: &str) -> Result<DeploymentId, Status> {
     DeploymentId::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Puts the user that the host has verified before the one that the client names, unless they agree. The latter stays,
+/// because a team may share one account.
+pub(super) fn verify_user(metadata: &MetadataMap, start: Option<&mut v1::DeploymentStart>) {
+    if let (Some(Ok(verified)), Some(start)) = (metadata.get(USER_KEY).map(|it| it.to_str()), start)
+        && start.user.split('@').next() != Some(verified)
+    {
+        start.user = format!("{verified} ({})", start.user);
+    }
 }
 
 fn new_deployment(

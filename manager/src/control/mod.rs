@@ -293,7 +293,9 @@ impl Control for ControlService {
     }
 
     async fn deploy(&self, request: Request<v1::DeployRequest>) -> Answer<v1::DeployResponse> {
-        let warnings = self.put_deployment(request.into_inner()).await?;
+        let (metadata, _, mut request) = request.into_parts();
+        deployments::verify_user(&metadata, request.start.as_mut());
+        let warnings = self.put_deployment(request).await?;
         Ok(Response::new(v1::DeployResponse { warnings }))
     }
 
@@ -301,7 +303,9 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RollbackStackRequest>,
     ) -> Answer<v1::DeployResponse> {
-        let warnings = self.roll_stack_back(request.into_inner()).await?;
+        let (metadata, _, mut request) = request.into_parts();
+        deployments::verify_user(&metadata, request.start.as_mut());
+        let warnings = self.roll_stack_back(request).await?;
         Ok(Response::new(v1::DeployResponse { warnings }))
     }
 

@@ -42,6 +42,9 @@ use relay::{Inbound, Relay};
 /// Maximum number of concurrent commands. People use a few terminals at a time, and scripts can use other managers.
 const MAX_COMMANDS: usize = 64;
 
+/// The same for connections of `swarmlet forward`, so that a pool of connections blocks no command.
+const MAX_FORWARDS: usize = 128;
+
 /// Maximum number of messages that wait in each direction.
 const WAITING: usize = 4;
 
@@ -63,6 +66,7 @@ pub(crate) struct ExecService {
     sessions: Sessions,
     tickets: Tickets<Inbound>,
     places: Arc<Semaphore>,
+    forwards: Arc<Semaphore>,
     stop: CancellationToken,
 }
 
@@ -81,6 +85,7 @@ impl ExecService {
             sessions,
             tickets: Tickets::default(),
             places: Arc::new(Semaphore::new(MAX_COMMANDS)),
+            forwards: Arc::new(Semaphore::new(MAX_FORWARDS)),
             stop,
         }
     }
@@ -162,14 +167,18 @@ impl Exec for ExecService {
         request: Request<Streaming<v1::ExecInput>>,
     ) -> Result<Response<Self::RunStream>, Status> {
         let mut input = request.into_inner();
-        let Ok(place) = self.places.clone().try_acquire_owned() else {
+        let mut start = first(&mut input).await?.unwrap_or_default();
+        let (places, limit, what) = match start.kind {
+            Some(exec_input::Kind::Forward(_)) => {
+                (&self.forwards, MAX_FORWARDS, "forwarded connections")
+            }
+            _ => (&self.places, MAX_COMMANDS, "commands"),
+        };
+        let Ok(place) = places.clone().try_acquire_owned() else {
             return Err(Status::resource_exhausted(format!(
-                "{MAX_COMMANDS} commands already run through this manager: end one, or use another \
-                 manager"
+                "{limit} {what} already run through this manager: end one, or use another manager"
             )));
         };
-        let first = first(&mut input).await?;
-        let mut start = first.unwrap_or_default();
         if !is_current(&self.raft, &self.dialer).await {
             tracing::debug!("the task for a command is chosen from a state that may be outdated");
         }
@@ -182,6 +191,10 @@ impl Exec for ExecService {
             Some(exec_input::Kind::Copy(name)) => {
                 (target::choose_for_copy(&state, name, &self.node)?, name)
             }
+            Some(exec_input::Kind::Forward(it)) => (
+                target::choose_for_forward(&state, &it.target, &self.node)?,
+                &mut it.target,
+            ),
             Some(exec_input::Kind::Attach(attach)) => {
                 let chosen = target::choose_for_attach(&state, &attach.task_id)?;
                 attach.grace_ns = target::grace_ns(chosen.task);

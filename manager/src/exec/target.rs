@@ -39,6 +39,24 @@ pub(super) fn choose_for_copy<'a>(
     Ok(chosen)
 }
 
+/// As [`choose`], for a connection of `swarmlet forward`.
+pub(super) fn choose_for_forward<'a>(
+    state: &'a State,
+    text: &str,
+    near: &NodeId,
+) -> Result<Chosen<'a>, Status> {
+    let chosen = choose(state, text, near)?;
+    match &chosen.node.description {
+        node if node.schema < swarmlet_core::schema::OBSERVATION => {
+            Err(Status::failed_precondition(format!(
+                "node {} runs a version of swarmlet that cannot forward ports: upgrade it",
+                node.hostname
+            )))
+        }
+        _ => Ok(chosen),
+    }
+}
+
 /// Finds the task of `swarmlet run`, which waits for its client.
 pub(super) fn choose_for_attach<'a>(state: &'a State, id: &str) -> Result<Chosen<'a>, Status> {
     let task = resolve::task(state, id)?;

@@ -26,7 +26,7 @@
 //! | counts of canary and blue-green updates | ends no bake time in its first 5 s |
 //! | what nodes observe of each other, their clocks | keeps each problem until it has heard from the nodes concerned |
 //! | what happened to tasks without a leader | gives no deployment a verdict in its first 3 s |
-//! | what tasks and hosts use | restarts the waiting times for scaling them |
+//! | what tasks and hosts use | restarts the waiting times for scaling them, and begins a new history |
 //! | pauses after refused decisions | starts without any |
 //!
 //! - **Silence is not an answer.** Missing reports count as unknown until every node could have reported
@@ -37,6 +37,7 @@
 //!   every scenario in these ways. Each scenario must still have the same result.
 
 pub(crate) mod reports;
+pub(crate) mod usage;
 pub(crate) mod volatile;
 
 use std::sync::Arc;
@@ -83,7 +84,10 @@ pub(crate) async fn run(
                 return;
             }
             volatile.begin(Instant::now());
-            lead(&raft, &volatile, features).await;
+            tokio::select! {
+                () = lead(&raft, &volatile, features) => {}
+                () = usage::record(&raft, &volatile) => {}
+            }
             volatile.end();
         }
     };

@@ -15,6 +15,7 @@ use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
 use swarmlet_core::model::{NodeId, TaskId, Version};
 use swarmlet_core::release::{self, Counted};
+use swarmlet_core::usage::{History, Traffic};
 use swarmlet_core::{hosts, liveness, state::State};
 use swarmlet_proto::v1;
 
@@ -55,6 +56,9 @@ struct Inner {
     hosts: BTreeMap<NodeId, v1::HostUse>,
     /// What each node's tasks use, and when it said so.
     cpu: BTreeMap<NodeId, (v1::CpuReport, Instant)>,
+    /// The clients since the last tick of `history`.
+    traffic: BTreeMap<(NodeId, String), Traffic>,
+    history: History,
     /// Managers whose state differs, by their Raft numbers.
     differing: BTreeSet<u64>,
 }
@@ -120,6 +124,13 @@ impl VolatileState {
                 }
                 if let Some(cpu) = &report.cpu {
                     inner.cpu.insert(node.clone(), (cpu.clone(), now));
+                    for (service, clients) in cpu.traffic.clone() {
+                        inner
+                            .traffic
+                            .entry((node.clone(), service))
+                            .or_default()
+                            .add(&clients.into());
+                    }
                 }
                 if let Some(speaker) = report.speaker {
                     inner.speakers.insert(node.clone(), (speaker, now));
@@ -265,14 +276,36 @@ impl VolatileState {
         }
     }
 
-    /// Returns the recent CPU use of tasks. A node is believed only about its own tasks.
+    /// Returns what each container has used lately.
+    pub(crate) fn containers(&self) -> Vec<v1::TaskCpu> {
+        self.lock()
+            .cpu
+            .values()
+            .flat_map(|(report, _)| report.tasks.clone())
+            .collect()
+    }
+
+    /// Returns the clients since the last call.
+    pub(crate) fn take_traffic(&self) -> BTreeMap<(NodeId, String), Traffic> {
+        std::mem::take(&mut self.lock().traffic)
+    }
+
+    pub(crate) fn with_history<T>(&self, work: impl FnOnce(&mut History) -> T) -> T {
+        work(&mut self.lock().history)
+    }
+
+    /// Returns the recent CPU use of autoscaled tasks. A node is believed only about its own tasks.
     pub(crate) fn cpu(&self, state: &State, now: Instant) -> BTreeMap<TaskId, CpuUse> {
         let mut inner = self.lock();
         inner
             .cpu
             .retain(|_, (_, at)| now.saturating_duration_since(*at) < 2 * autoscale::INTERVAL);
+        if state.services().all(|it| it.spec.autoscale.is_none()) {
+            return BTreeMap::new();
+        }
         let read = |(node, one): (&NodeId, &v1::TaskCpu)| {
             let task = state.task(&TaskId::parse(&one.task_id).ok()?)?;
+            state.service(&task.service)?.spec.autoscale.as_ref()?;
             let used = CpuUse {
                 nano_cpus: one.nano_cpus,
                 age: Duration::from_millis(one.age_ms),

@@ -19,6 +19,7 @@ mod asking;
 mod inbound;
 mod lines;
 mod reader;
+mod source;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -109,7 +110,12 @@ impl Logs for LogsService {
             )));
         };
         let is_current = is_current(&self.raft, &self.dialer).await;
-        let target = target(&self.raft.state(), &request)?;
+        let (target, unknown) = match target(&self.raft.state(), &request) {
+            Err(status) if request.with_removed && status.code() == tonic::Code::NotFound => {
+                (Target::Named(request.target.clone()), Some(status))
+            }
+            target => (target?, None),
+        };
         let (sender, receiver) = mpsc::channel(WAITING);
         let mut outbox = Outbox::new(sender);
         if !is_current {
@@ -118,8 +124,8 @@ impl Logs for LogsService {
                 status::NO_LEADER
             ));
         }
-        let query = request.query.unwrap_or_default();
-        let reader = Reader::new(self.clone(), target, query, outbox);
+
+        let reader = Reader::new(self.clone(), target, request, unknown, outbox);
         let stop = self.stop.clone();
         tokio::spawn(async move {
             let _place = place;
@@ -184,6 +190,7 @@ fn target(state: &State, request: &v1::ReadLogsRequest) -> Result<Target, Status
     };
     match request.kind() {
         v1::LogTarget::Task => task(),
+        v1::LogTarget::Requests => Ok(Target::Requests),
         v1::LogTarget::ServiceOrTask => match resolve::service(state, text) {
             Ok(service) => Ok(Target::Service(service.id.clone())),
             Err(status) if status.code() == tonic::Code::NotFound => sidecar().map_err(|status| {

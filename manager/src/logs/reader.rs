@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use swarmlet_core::logs::{Merge, Missing, Next, Patience, Plan, Readable, Target, plan};
 use swarmlet_core::model::NodeId;
+use swarmlet_core::schema;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::publish_logs_request::Kind;
@@ -24,6 +25,7 @@ use tonic::Status;
 
 use super::inbound::Inbound;
 use super::lines::{Gone, Outbox};
+use super::source::{selection, shown};
 use super::{LogsService, asking};
 
 /// Time limit for an agent to connect: one message over a session, and a handshake. With this limit, a user learns
@@ -54,6 +56,11 @@ pub(super) struct Reader {
     service: LogsService,
     target: Target,
     query: v1::LogQuery,
+    requests: Option<v1::RequestFilter>,
+    /// Whether the first request to each node also asks for the logs of removed tasks.
+    with_removed: bool,
+    /// The error for a target that the state does not know, until a node has a log of it.
+    unknown: Option<Status>,
     outbox: Outbox,
     began: Instant,
     merge: Merge,
@@ -120,10 +127,15 @@ impl Reader {
     pub(super) fn new(
         service: LogsService,
         target: Target,
-        query: v1::LogQuery,
+        request: v1::ReadLogsRequest,
+        unknown: Option<Status>,
         outbox: Outbox,
     ) -> Self {
+        let query = request.query.unwrap_or_default();
         Self {
+            requests: (target == Target::Requests).then(|| request.requests.unwrap_or_default()),
+            with_removed: request.with_removed,
+            unknown,
             merge: Merge::new(if query.follow {
                 Patience::Follows(LULL)
             } else {
@@ -226,6 +238,9 @@ impl Reader {
     }
 
     async fn end(&mut self) -> Result<(), Gone> {
+        if let Some(status) = self.unknown.take() {
+            return self.outbox.fail(status).await;
+        }
         if self.outbox.has_warned() && !self.read && !self.query.follow {
             let status = Status::unavailable("no log could be read");
             return self.outbox.fail(status).await;
@@ -238,6 +253,7 @@ impl Reader {
     fn refresh(&mut self, state: &State) {
         let found = plan(state, &self.target);
         self.warn_of_missing(&found);
+        self.unknown.take_if(|_| !found.over);
         if found.over && self.query.follow {
             self.over_since.get_or_insert_with(Instant::now);
         }
@@ -248,6 +264,17 @@ impl Reader {
                 by_node.entry(readable.node).or_default().push(log);
             }
         }
+        let kept = self
+            .target
+            .kept(state)
+            .filter(|_| first && self.with_removed);
+        let keepers = state.nodes().filter(|it| {
+            kept.is_some() && it.is_ready() && it.description.schema >= schema::OBSERVATION
+        });
+        for node in keepers {
+            by_node.entry(node.id.clone()).or_default();
+        }
+        let kept = kept.map(selection);
         if by_node.is_empty() {
             // A followed service may get its first task later.
             self.last_source = self.last_source.max(1);
@@ -259,10 +286,16 @@ impl Reader {
                 .warn("this manager is not part of the swarm yet: use another manager".to_owned());
             return;
         };
-        let address = manager.address.to_string();
+        let common = v1::LogsWanted {
+            address: manager.address.to_string(),
+            query: Some(self.query),
+            requests: self.requests.clone(),
+            kept,
+            ..v1::LogsWanted::default()
+        };
         let mut requests = Vec::new();
         for (node, tasks) in by_node {
-            requests.extend(self.issue(state, node, tasks, &address));
+            requests.extend(self.issue(state, node, tasks, &common));
         }
         let asking = asking::ask(self.service.clone(), requests);
         self.events.push(asking.map(Event::Untold).boxed());
@@ -329,7 +362,7 @@ impl Reader {
         state: &State,
         node: NodeId,
         tasks: Vec<v1::TaskLog>,
-        address: &str,
+        common: &v1::LogsWanted,
     ) -> Option<(NodeId, v1::LogsWanted)> {
         let stub = match self.service.tickets.issue(&node) {
             Ok(stub) => stub,
@@ -355,9 +388,8 @@ impl Reader {
         self.merge.add(id, now, now + OPEN);
         let wanted = v1::LogsWanted {
             ticket: stub.ticket.clone(),
-            address: address.to_owned(),
             tasks,
-            query: Some(self.query),
+            ..common.clone()
         };
         let opened = stub
             .brought()
@@ -383,11 +415,13 @@ impl Reader {
                     .filter(|(_, source)| nodes.contains(&source.node) && !source.has_come())
                     .map(|(id, _)| *id)
                     .collect();
+                let advice = if self.requests.is_some() {
+                    "see `swarmlet doctor`"
+                } else {
+                    "use `docker logs` there"
+                };
                 for id in lost {
-                    self.lose(
-                        id,
-                        "it has no session with a manager: use `docker logs` there",
-                    );
+                    self.lose(id, &format!("it has no session with a manager: {advice}"));
                 }
             }
         }
@@ -417,6 +451,7 @@ impl Reader {
         };
         let taken = match kind {
             Some(Kind::Lines(lines)) => self.take_in(id, lines),
+            Some(Kind::Kept(shown)) => self.take_kept(id, shown),
             Some(Kind::End(end)) => self.task_ended(id, &end),
             // A newer agent may send messages that this manager does not know.
             None => true,
@@ -431,6 +466,24 @@ impl Reader {
             Some(source) if !source.lines.is_empty() => source.inbound = Some(inbound),
             _ => self.listen(id, inbound),
         }
+    }
+
+    /// Accepts the log of a removed task. A node cannot take over the log of another node's task.
+    fn take_kept(&mut self, id: u64, mut shown: v1::LogSource) -> bool {
+        let Some(source) = self.sources.get_mut(&id) else {
+            return true;
+        };
+        (shown.node_id, shown.hostname) = (source.node.to_string(), source.hostname.clone());
+        source.tasks.insert(shown.task_id.clone());
+        self.unknown = None;
+        let progress = self.tasks.entry(shown.task_id.clone()).or_insert(Progress {
+            shown,
+            pid: 0,
+            container: String::new(),
+            last_ns: 0,
+            stage: Stage::Reading,
+        });
+        self.with_removed && progress.shown.node_id == source.node.as_str()
     }
 
     /// Accepts lines. Refuses lines of tasks that were not requested from this node.
@@ -467,6 +520,9 @@ impl Reader {
         progress.stage = Stage::Ended;
         match &end.error {
             None => self.read = true,
+            Some(error) if self.requests.is_some() => {
+                self.outbox.warn(format!("node {hostname}: {error}"))
+            }
             Some(error) => {
                 let name = &progress.shown.task_name;
                 let text = format!("task {name}.{task} on node {hostname}: {error}");
@@ -537,30 +593,5 @@ impl Source {
     /// Whether the agent has sent anything.
     fn has_come(&self) -> bool {
         self.inbound.is_some() || !self.lines.is_empty()
-    }
-}
-
-/// Returns what the client needs to know about a task to show its lines.
-fn shown(state: &State, found: &Readable) -> v1::LogSource {
-    let (id, sidecar) = (&found.task, found.sidecar.as_ref());
-    let task = state.task(id);
-    let node = task.and_then(|task| task.node.as_ref());
-    let hostname = node
-        .and_then(|node| state.node(node))
-        .map(|node| node.description.hostname.clone());
-    v1::LogSource {
-        task_id: found.part().to_string(),
-        main_task_id: sidecar.map(|_| id.to_string()).unwrap_or_default(),
-        task_name: match (task, sidecar) {
-            (Some(task), Some((name, _))) => task.name_of(name),
-            (Some(task), None) => task.name(),
-            (None, _) => id.to_string(),
-        },
-        service_id: task
-            .map(|task| task.service.to_string())
-            .unwrap_or_default(),
-        node_id: node.map(ToString::to_string).unwrap_or_default(),
-        hostname: hostname.unwrap_or_default(),
-        slot: task.map_or(0, |task| task.slot),
     }
 }

@@ -11,7 +11,7 @@ use openraft::error::{ClientWriteError, Fatal};
 use swarmlet_core::apply::Rejection;
 use swarmlet_core::changed::Changed;
 use swarmlet_core::command::Proposal;
-use swarmlet_core::decision::{self, Decision};
+
 use swarmlet_core::model::{Timestamp, Version};
 use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -48,7 +48,6 @@ pub struct Committed {
 pub(crate) struct Batcher {
     queue: mpsc::Sender<Waiting>,
     leadership: watch::Receiver<Leadership>,
-    time: Arc<Time>,
     /// Locked while an entry is being written.
     writing: Arc<Mutex<()>>,
 }
@@ -72,17 +71,10 @@ impl Batcher {
     ) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE);
         let writing = Arc::default();
-        tokio::spawn(run(
-            raft,
-            Arc::clone(&time),
-            waiting,
-            Arc::clone(&writing),
-            stop,
-        ));
+        tokio::spawn(run(raft, time, waiting, Arc::clone(&writing), stop));
         Self {
             queue,
             leadership,
-            time,
             writing,
         }
     }
@@ -93,11 +85,7 @@ impl Batcher {
     }
 
     /// Proposes commands and waits for their results.
-    pub(crate) async fn propose(
-        &self,
-        decisions: Vec<Decision>,
-    ) -> Result<Committed, ProposeError> {
-        let proposal = decision::proposal(self.time.now(), decisions);
+    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
         let size = swarmlet_proto::encode_proposal(&proposal).len();
         if size > ENTRY_LIMIT_BYTES {
             return Err(ProposeError::TooLarge {

@@ -68,6 +68,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, Fatal, InitializeError, RaftError as LibraryError};
+use swarmlet_core::command::Proposal;
 use swarmlet_core::decision::Decision;
 use swarmlet_core::divergence::StateHash;
 use swarmlet_core::events::{Begin, Page};
@@ -173,13 +174,19 @@ impl Raft {
         &self,
         commands: Vec<impl Into<Decision>>,
     ) -> Result<Committed, ProposeError> {
+        let proposal =
+            swarmlet_core::decision::proposal(self.now(), commands.into_iter().map(Into::into));
+        self.write(proposal).await
+    }
+
+    /// As [`propose`](Self::propose), for a proposal that may have no commands.
+    pub(crate) async fn write(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
         // An isolated leader would write entries that are never acknowledged.
         if self.office() == Office::Isolated {
             return Err(ProposeError::NoQuorum);
         }
         self.inner.space.for_proposal().await?;
-        let decisions = commands.into_iter().map(Into::into).collect();
-        self.inner.batcher.propose(decisions).await
+        self.inner.batcher.propose(proposal).await
     }
 
     /// The state after the last entry that was applied on this manager. It may be outdated on a follower, or on a

@@ -28,6 +28,8 @@ struct Read {
 async fn read(manager: &Node, follow: bool) -> Read {
     let began = Instant::now();
     let request = v1::ReadLogsRequest {
+        with_removed: false,
+        requests: None,
         target: "ng".to_owned(),
         kind: v1::LogTarget::ServiceOrTask.into(),
         query: Some(v1::LogQuery {

@@ -10,3 +10,5 @@
 mod settings;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod viewer;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::settings;
+use crate::{settings, viewer};
 
 /// The .proto files and their root.
 const ROOT: &str = "../proto";
@@ -48,6 +48,9 @@ fn generated_code_is_current() {
     compiler.open_files(proto_files()).unwrap();
     let conversions = settings::conversions(&compiler.descriptor_pool());
     keep_current(Path::new(CONVERSIONS), &conversions);
+    let allowed = fs::read_to_string("../src/viewer/allowed.txt").unwrap();
+    let table = viewer::table(&allowed, &compiler.descriptor_pool());
+    keep_current(Path::new("../src/viewer/table.rs"), &table);
     let directory = tempfile::tempdir().unwrap();
     generate(&compiler, directory.path());
     let generated = fs::read_to_string(directory.path().join(GENERATED)).unwrap();

@@ -20,6 +20,7 @@ pub fn encode_proposal(proposal: &Proposal) -> Bytes {
         at_ms: proposal.at.0,
         commands: messages(&proposal.commands),
         format: crate::format::CURRENT,
+        acts: messages(&proposal.acts),
         reasons: reasons
             // An entry has a few hundred commands.
             .filter_map(|(position, text)| Some((u32::try_from(*position).ok()?, text.clone())))
@@ -51,6 +52,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal> {
     Ok(Proposal {
         at: Timestamp(message.at_ms),
         commands: list("commands", kinds)?,
+        acts: list("acts", message.acts)?,
         reasons: reasons
             .filter_map(|(position, text)| Some((usize::try_from(position).ok()?, text)))
             .collect(),

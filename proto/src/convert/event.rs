@@ -1,9 +1,18 @@
 //! Converts events. Their kinds and actions are texts, so that clients can show those of newer versions.
 
 use swarmlet_core::events::{Action, Event, Kind, Missing, Page};
-use swarmlet_core::model::{NodeId, ServiceId, Timestamp, Version};
+use swarmlet_core::model::{Act, NodeId, ServiceId, Timestamp, Version};
 
+use super::field::record;
 use crate::v1;
+
+record!(Act {
+    user,
+    host,
+    call,
+    object,
+    outcome
+});
 
 impl From<&Page> for v1::ReadEventsResponse {
     fn from(page: &Page) -> Self {

@@ -49,7 +49,7 @@ pub async fn serve(
     let (sender, accepted) = mpsc::channel(1);
     let closing = CancellationToken::new();
     let accept = accept(listener, identities, closing.clone(), sender);
-    server::run(routes, accepted, accept, closing, shutdown).await
+    server::run(routes, None, accepted, accept, closing, shutdown).await
 }
 
 type Accepted = Connection<TlsStream<TcpStream>, Caller>;

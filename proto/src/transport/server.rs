@@ -61,6 +61,7 @@ pub enum ServeError {
 /// Then `closing` is cancelled, which closes the connections. The same happens if the future is dropped.
 pub(super) async fn run<S, C>(
     routes: Routes,
+    window_bytes: Option<u32>,
     accepted: mpsc::Receiver<Connection<S, C>>,
     accept: impl Future<Output = Infallible>,
     closing: CancellationToken,
@@ -78,6 +79,7 @@ where
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .max_concurrent_streams(MAX_STREAMS)
+        .initial_connection_window_size(window_bytes)
         .layer(MapRequestLayer::new(attach))
         .serve_with_incoming_shutdown(routes, accepted, stopping.clone().cancelled_owned());
     tokio::pin!(serving);

@@ -4,10 +4,12 @@ use std::convert::Infallible;
 use std::fs::{self, Permissions};
 use std::future::Future;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt, Chain, Join};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -17,9 +19,23 @@ use tower::service_fn;
 
 use super::connection::Connection;
 use super::server::{self, ServeError};
+use crate::user::User;
 
 /// Only the owner and the group may control the daemon.
 const MODE: u32 = 0o660;
+
+/// HTTP/2's window for a whole connection. It exceeds the windows of all streams of `swarmlet forward` together, so a
+/// stream that is not read delays no other one.
+const WINDOW_BYTES: u32 = 1 << 30;
+
+/// A connection whose first bytes were read already.
+type Stream = Join<Chain<io::Cursor<Vec<u8>>, OwnedReadHalf>, OwnedWriteHalf>;
+
+/// The settings of a command's channel to a daemon.
+#[must_use]
+pub fn command_endpoint() -> Endpoint {
+    Endpoint::from_static("http://localhost").initial_connection_window_size(WINDOW_BYTES)
+}
 
 /// Creates a channel to the daemon that listens on a socket. It connects at the first call.
 #[must_use]
@@ -31,7 +47,7 @@ pub fn unix_channel(path: &Path) -> Channel {
     });
     // Both ends are on the same machine. If the daemon dies, the kernel closes the socket. Keepalive would only
     // report a debugger's breakpoint as a failure.
-    Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector)
+    command_endpoint().connect_with_connector_lazy(connector)
 }
 
 /// Serves the routes on a socket until `shutdown` is ready, and then removes the socket.
@@ -54,20 +70,38 @@ pub async fn serve_unix(
         })?;
     let (sender, accepted) = mpsc::channel(1);
     let closing = CancellationToken::new();
-    let accept = accept(listener, closing.clone(), sender);
-    server::run(routes, accepted, accept, closing, shutdown).await
+    let owner = fs::metadata(path).map_or(0, |socket| socket.uid());
+    let accept = accept(listener, owner, closing.clone(), sender);
+    server::run(
+        routes,
+        Some(WINDOW_BYTES),
+        accepted,
+        accept,
+        closing,
+        shutdown,
+    )
+    .await
 }
 
 async fn accept(
     listener: UnixListener,
+    owner: u32,
     closing: CancellationToken,
-    sender: mpsc::Sender<Connection<UnixStream, ()>>,
+    sender: mpsc::Sender<Connection<Stream, User>>,
 ) -> Infallible {
     loop {
-        let (stream, _) = server::next(|context| listener.poll_accept(context)).await;
-        let connection = Connection::new(stream, (), closing.clone().cancelled_owned());
-        // Sending fails only while the server shuts down. The connection is then closed as well.
-        drop(sender.send(connection).await);
+        let (mut stream, _) = server::next(|context| listener.poll_accept(context)).await;
+        let (sender, end) = (sender.clone(), closing.clone().cancelled_owned());
+        tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
+            // Commands also connect only to see whether the daemon runs.
+            let Ok((user, first)) = User::of_connection(&mut stream, owner).await else {
+                return;
+            };
+            let (reader, writer) = stream.into_split();
+            let stream = tokio::io::join(io::Cursor::new(first).chain(reader), writer);
+            // Sending fails only while the server shuts down. The connection is then closed as well.
+            drop(sender.send(Connection::new(stream, user, end)).await);
+        }));
     }
 }
 

@@ -11,3 +11,4 @@ mod objects;
 mod support;
 mod transport;
 mod unknown_values;
+mod viewer;

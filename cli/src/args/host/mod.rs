@@ -36,7 +36,14 @@ pub(crate) enum HostCommand {
     Halt,
     /// Connect standard input and output with this node's daemon (used by commands on other machines)
     #[command(hide = true)]
-    DialStdio,
+    DialStdio {
+        /// Name of the user in the record of changes [default: the account that has run sudo]
+        #[arg(long = "as", value_name = "NAME", value_parser = swarmlet_proto::user::parse_name)]
+        name: Option<String>,
+        /// What the user may do
+        #[arg(long, value_enum, default_value = "admin")]
+        role: UserRoleArg,
+    },
     /// Answer HTTP requests with the host name
     #[command(hide = true)]
     Whoami(WhoamiArgs),
@@ -49,6 +56,15 @@ pub(crate) enum HostCommand {
     /// Serve the credentials of IAM roles on loopback (started by the agent)
     #[command(hide = true)]
     CredentialServer,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(crate) enum UserRoleArg {
+    /// Lists, events, logs, top and ui
+    #[value(alias = "viewer")]
+    View,
+    /// Everything
+    Admin,
 }
 
 impl HostCommand {

@@ -137,17 +137,17 @@ mod tests {
         };
         check(
             "container=x",
-            "invalid filter 'container': expected one of type, event, node, service, task, network, secret, config, volume, certificate, deployment, cluster",
+            "invalid filter 'container': expected one of type, event, node, service, task, network, secret, config, volume, certificate, deployment, cluster, user",
         );
         check(
             "event=created",
             "invalid value 'created' of filter 'event': expected one of create, update, remove, wait, assign, start, \
-             health_status, oom, drain, stop, die",
+             health_status, oom, drain, stop, die, call, refuse",
         );
         check(
             "type=container",
             "invalid value 'container' of filter 'type': expected one of node, service, task, network, secret, config, \
-             volume, certificate, deployment, cluster",
+             volume, certificate, deployment, cluster, user",
         );
         super::check(&filters(&["event=health_status: healthy", "type=node"])).unwrap();
     }

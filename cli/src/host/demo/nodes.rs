@@ -68,7 +68,7 @@ impl Nodes {
         self.dir.join(format!("node{}", node + 1))
     }
 
-    fn socket(&self, node: usize) -> PathBuf {
+    pub(super) fn socket(&self, node: usize) -> PathBuf {
         self.home(node).join("swarmlet.sock")
     }
 

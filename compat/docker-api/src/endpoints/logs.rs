@@ -80,6 +80,8 @@ async fn send(api: &Api, call: Call, target: String, spec: &TaskSpec) -> Result 
         "multiplexed"
     };
     let request = v1::ReadLogsRequest {
+        with_removed: false,
+        requests: None,
         target,
         kind: v1::LogTarget::ServiceOrTask.into(),
         query: Some(query),

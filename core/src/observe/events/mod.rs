@@ -17,6 +17,7 @@
 //! 3. A new leader records itself in the state (`core::leader`). This is how the log shows who led when.
 //! 4. `manager/src/events.rs` sends the events to clients.
 
+mod act;
 mod certificate;
 mod deployment;
 mod history;
@@ -84,11 +85,13 @@ pub enum Kind {
     Deployment,
     /// The cluster, when the leader decides about its number of hosts.
     Cluster,
+    /// A user: see [`Act`](crate::model::Act).
+    User,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Node,
         Self::Service,
         Self::Task,
@@ -99,6 +102,7 @@ impl Kind {
         Self::Certificate,
         Self::Deployment,
         Self::Cluster,
+        Self::User,
     ];
 }
 
@@ -115,6 +119,7 @@ impl fmt::Display for Kind {
             Self::Certificate => "certificate",
             Self::Deployment => "deployment",
             Self::Cluster => "cluster",
+            Self::User => "user",
         })
     }
 }
@@ -146,11 +151,15 @@ pub enum Action {
     Stop,
     /// The task has ended.
     Die,
+    /// The user has asked for a change, or has entered a container.
+    Call,
+    /// The user's role does not allow a call.
+    Refuse,
 }
 
 impl Action {
     /// All actions.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Create,
         Self::Update,
         Self::Remove,
@@ -163,6 +172,8 @@ impl Action {
         Self::Drain,
         Self::Stop,
         Self::Die,
+        Self::Call,
+        Self::Refuse,
     ];
 }
 
@@ -181,6 +192,8 @@ impl fmt::Display for Action {
             Self::Drain => "drain",
             Self::Stop => "stop",
             Self::Die => "die",
+            Self::Call => "call",
+            Self::Refuse => "refuse",
         })
     }
 }

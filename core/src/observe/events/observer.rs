@@ -73,7 +73,12 @@ impl Observer {
             state: after,
             removed: BTreeMap::new(),
         };
-        let mut events = Vec::new();
+        let mut events = Vec::from_iter(
+            proposal
+                .acts
+                .iter()
+                .map(|act| super::act::event(act, after)),
+        );
         for changed in in_order {
             let now = Object::find(after, changed);
             let known = self.later.insert(changed.clone(), now.clone());

@@ -70,7 +70,10 @@ fn absent(node: &Node) -> Option<Finding> {
             status.state,
             status.message
         ),
-        "start the host and its daemon, or remove the node (swarmlet node rm)",
+        &format!(
+            "start the host and its daemon, or remove the node: `swarmlet node rm {}`",
+            node.description.hostname
+        ),
     );
     let found = found.posted(NODE, &node.description.hostname, from);
     Some(found.numbered(status.since.0))

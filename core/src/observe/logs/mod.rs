@@ -3,6 +3,7 @@
 //! Container logs stay on their nodes. When a user asks for logs, a manager requests them from the nodes
 //! ([`plan`]) and merges the answers by time ([`Merge`]). Nodes use the same merger for their own containers.
 
+pub mod kept;
 mod merge;
 mod plan;
 

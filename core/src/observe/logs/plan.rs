@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::kept::Selection;
 use crate::model::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskId};
 use crate::state::State;
 
@@ -17,6 +18,10 @@ pub enum Target {
     Labelled(Labelled),
     /// All containers of one task.
     Task(TaskId),
+    /// The tasks of a slot, such as `web.1`, or a removed service or task whose logs nodes have [kept](super::kept).
+    Named(String),
+    /// The latest HTTP requests of every balancer.
+    Requests,
 }
 
 /// The services with a label, such as those of a stack.
@@ -57,8 +62,35 @@ impl Target {
                 let services = state.services().filter(|one| labelled.includes(one));
                 services.filter_map(replicas).max().unwrap_or(0)
             }
-            Self::Task(_) => 0,
+            Self::Task(_) | Self::Named(_) | Self::Requests => 0,
         }
+    }
+
+    /// The logs of removed tasks that belong to it.
+    #[must_use]
+    pub fn kept(&self, state: &State) -> Option<Selection> {
+        let mut selection = Selection::default();
+        let mut add = |name: &str, service: &Service| {
+            selection
+                .services
+                .insert(name.to_owned(), service.created_at);
+        };
+        match self {
+            Self::Service(id) => state.service(id).map(|it| add(&it.spec.name, it))?,
+            Self::Sidecar(id, name) => add(name, state.service(id)?),
+            Self::Labelled(labelled) => {
+                for service in state.services().filter(|one| labelled.includes(one)) {
+                    let names = service
+                        .spec
+                        .container_names()
+                        .filter(|name| labelled.wants(name));
+                    names.for_each(|name| add(name, service));
+                }
+            }
+            Self::Named(text) => selection.removed.clone_from(text),
+            Self::Task(_) | Self::Requests => return None,
+        }
+        Some(selection)
     }
 }
 
@@ -167,8 +199,42 @@ pub fn plan(state: &State, target: &Target) -> Plan {
             }
             None => plan.over = true,
         },
+        Target::Named(text) => {
+            plan.over = true;
+            for task in state.tasks() {
+                let is_wanted = |name: &str| task.name_of(name) == *text;
+                if is_wanted(&task.service_name)
+                    || task.spec.sidecars().any(|it| is_wanted(&it.name))
+                {
+                    plan.over = false;
+                    add(&mut plan, state, task, is_wanted);
+                }
+            }
+        }
+        Target::Requests => state.nodes().for_each(|node| add_balancer(&mut plan, node)),
     }
     plan
+}
+
+/// The requests of a balancer are read like the log of a task that has the identifier of the node.
+fn add_balancer(plan: &mut Plan, node: &Node) {
+    let reason = match TaskId::parse(node.id.as_str()) {
+        _ if !node.is_ready() => node.status.state.to_string(),
+        Ok(task) if node.description.schema >= crate::schema::OBSERVATION => {
+            return plan.readable.push(Readable {
+                task,
+                sidecar: None,
+                node: node.id.clone(),
+                container: String::new(),
+                pid: 0,
+            });
+        }
+        _ => "its version of swarmlet keeps no requests: upgrade it".to_owned(),
+    };
+    plan.missing.insert(Missing::Node {
+        name: node_name(node),
+        reason,
+    });
 }
 
 /// Adds the `pre_start` steps of a service. Messages about a failed deployment point to the service's log.

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result};
 use swarmlet_integration_tests::{Hosts, Image, Namespace, swarmlet_binary, wait_until};
 
-use super::{MANAGERS, Rows, cost};
+use super::{MANAGERS, Rows, Sample, cost};
 use crate::{peers::output, table::Figure};
 
 const LIMIT: Duration = Duration::from_secs(900);
@@ -94,8 +94,27 @@ impl Large {
                 ],
             ));
             before = after;
+            if rows.len() == 1 {
+                rows.push(self.browse(tasks)?);
+            }
         }
         Ok(rows)
+    }
+
+    /// How long the overview of `swarmlet ui` takes to appear.
+    fn browse(&self, tasks: usize) -> Result<(String, Sample)> {
+        let node = &self.nodes[0];
+        let mut browser = node.command("/var/cache/swarmlet-tests/browser/bin/python");
+        browser
+            .args(["-c", include_str!("browse.py")])
+            .arg(swarmlet_binary()?)
+            .arg(tasks.to_string());
+        let seconds =
+            output(browser.env("SWARMLET_SOCKET", node.directory().join("swarmlet.sock")))?;
+        Ok((
+            "the web page appears".to_owned(),
+            vec![(Figure::Shown("seconds"), seconds.trim().parse()?)],
+        ))
     }
 
     fn lose(&self, tasks: usize) -> Result<()> {

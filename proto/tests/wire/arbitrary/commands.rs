@@ -293,9 +293,19 @@ fn new_task() -> impl Strategy<Value = NewTask> {
 
 pub(crate) fn proposal() -> impl Strategy<Value = Proposal> {
     let command = prop::strategy::Union::new(commands());
+    let act = [(); 5]
+        .map(|()| text())
+        .prop_map(|[user, host, call, object, outcome]| Act {
+            user,
+            host,
+            call,
+            object,
+            outcome,
+        });
     let reasons = btree_map(0..4_usize, text(), 0..3);
-    let parts = (timestamp(), vec(command, 0..4), reasons);
-    parts.prop_map(|(at, commands, reasons)| Proposal {
+    let parts = (timestamp(), vec(command, 0..4), reasons, vec(act, 0..2));
+    parts.prop_map(|(at, commands, reasons, acts)| Proposal {
+        acts,
         at,
         commands,
         reasons,

@@ -1,0 +1,189 @@
+//! `forward`: brings ports of a task to this computer.
+//!
+//! Each accepted connection is one call of `Exec/Run`, so the manager chooses a task each time. `agent/src/forwarder.rs`
+//! is the other end. A half-close is passed on, and every failure becomes a reset.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use prost::bytes::BytesMut;
+use swarmlet_proto::v1::{self, exec_input::Kind as Input, exec_output::Kind as Output};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use tonic::Streaming;
+
+use super::project::name::{self, Prefer};
+use crate::args::{ForwardArgs, ForwardedPort};
+use crate::client::{Client, ClientError, call, missing, status_error};
+use crate::output::print;
+use crate::remote::Target;
+use crate::waiting;
+
+/// The most bytes in one message.
+const PART: usize = 64 << 10;
+
+/// How long a new connection waits for a task. An update with stop-first leaves none for a while.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// An open connection to the port of a task.
+struct Remote {
+    input: mpsc::Sender<v1::ExecInput>,
+    output: Streaming<v1::ExecOutput>,
+    place: String,
+}
+
+/// Forwards until the process is ended.
+///
+/// # Errors
+/// A local port is in use, or a port of the task does not answer at the start.
+pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
+    let client = target.connect().await?;
+    name::complete(
+        vec![&mut args.target],
+        &args.project,
+        Prefer::Cluster,
+        &client,
+    )
+    .await?;
+    let (mut ports, mut text) = (Vec::new(), String::new());
+    for ForwardedPort { local, remote } in args.ports {
+        let listener = match TcpListener::bind((Ipv4Addr::LOCALHOST, local)).await {
+            Ok(listener) => listener,
+            Err(error) => bail!(
+                "cannot listen on 127.0.0.1:{local} ({}): take a free port with `swarmlet forward {} 0:{remote}`",
+                error.kind(),
+                args.target
+            ),
+        };
+        let request = v1::ExecForward {
+            target: args.target.clone(),
+            port: remote.into(),
+        };
+        let mut probe = open(&client, &request).await?;
+        text += &format!(
+            "Forwarding {} to port {remote} of {}\n",
+            listener.local_addr()?,
+            probe.place
+        );
+        // Servers log a reset, but no orderly end.
+        probe
+            .input
+            .send(message(Input::End(v1::ExecInputEnd {})))
+            .await?;
+        tokio::spawn(tokio::time::timeout(PATIENCE, async move {
+            while receive(&mut probe.output).await.is_ok() {}
+        }));
+        ports.push(accept(listener, &client, request));
+    }
+    print(&text)?;
+    eprintln!("Press Ctrl-C to stop.");
+    waiting::be_quiet();
+    futures_util::future::join_all(ports).await;
+    Ok(())
+}
+
+async fn accept(listener: TcpListener, client: &Client, request: v1::ExecForward) {
+    loop {
+        let Ok((local, _)) = listener.accept().await else {
+            // No file descriptor is free.
+            sleep(PAUSE).await;
+            continue;
+        };
+        let (client, request) = (client.clone(), request.clone());
+        tokio::spawn(async move {
+            // An error of the local socket means that its client has gone.
+            if let Err(error) = serve(local, &client, &request).await
+                && !error.is::<std::io::Error>()
+            {
+                eprintln!("warning: a connection was reset: {error:#}");
+            }
+        });
+    }
+}
+
+async fn serve(mut local: TcpStream, client: &Client, request: &v1::ExecForward) -> Result<()> {
+    local.set_nodelay(true)?;
+    local.set_zero_linger()?;
+    let deadline = Instant::now() + PATIENCE;
+    let Remote {
+        input, mut output, ..
+    } = loop {
+        match open(client, request).await {
+            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
+            opened => break opened?,
+        }
+    };
+    let (mut reader, mut writer) = local.split();
+    let up = async {
+        loop {
+            let mut part = BytesMut::with_capacity(PART);
+            let has_ended = reader.read_buf(&mut part).await? == 0;
+            let kind = if has_ended {
+                Input::End(v1::ExecInputEnd {})
+            } else {
+                Input::Data(part.freeze())
+            };
+            // If the call has ended, the other direction has the reason.
+            if input.send(message(kind)).await.is_err() || has_ended {
+                return anyhow::Ok(());
+            }
+        }
+    };
+    let down = async {
+        loop {
+            match receive(&mut output).await? {
+                Output::Stdout(data) if data.is_empty() => writer.shutdown().await?,
+                Output::Stdout(data) => writer.write_all(&data).await?,
+                _ => return Ok(()),
+            }
+        }
+    };
+    tokio::try_join!(up, down)?;
+    Ok(socket2::SockRef::from(&local).set_linger(None)?)
+}
+
+async fn open(client: &Client, request: &v1::ExecForward) -> Result<Remote> {
+    let (input, mut messages) = mpsc::channel(1);
+    input.send(message(Input::Forward(request.clone()))).await?;
+    let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
+    let mut output = match call(client.exec().run(messages)).await {
+        Err(ClientError::Refused(text)) if text.starts_with("the first message") => {
+            bail!("the manager runs a version of swarmlet that cannot forward ports: upgrade it")
+        }
+        answer => answer?,
+    };
+    let Output::Place(place) = receive(&mut output).await? else {
+        bail!(missing("the task"))
+    };
+    let place = format!("{} on {}", place.task_name, place.hostname);
+    receive(&mut output)
+        .await
+        .with_context(|| format!("cannot connect to port {} of {place}", request.port))?;
+    Ok(Remote {
+        input,
+        output,
+        place,
+    })
+}
+
+async fn receive(output: &mut Streaming<v1::ExecOutput>) -> Result<Output> {
+    match output
+        .message()
+        .await
+        .map_err(|status| status_error(&status))?
+        .and_then(|it| it.kind)
+    {
+        Some(Output::Failure(reason)) => bail!(reason),
+        kind => kind.context("the manager has stopped"),
+    }
+}
+
+fn message(kind: Input) -> v1::ExecInput {
+    v1::ExecInput { kind: Some(kind) }
+}

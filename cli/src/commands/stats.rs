@@ -1,0 +1,68 @@
+//! `stats`: the CPU and memory of each task.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use swarmlet_proto::v1;
+
+use super::project::name::{self, Prefer};
+use crate::args::{Format, StatsArgs};
+use crate::client::call;
+use crate::output::{ago, list, print, usage};
+use crate::remote::Target;
+
+const ALMOST_A_DAY: Duration = Duration::from_secs(23 * 3600);
+
+/// Runs the command.
+///
+/// # Errors
+/// An error for the user.
+pub(crate) async fn run(mut args: StatsArgs, target: &Target) -> Result<()> {
+    let client = target.connect().await?;
+    name::complete(
+        args.services.iter_mut().collect(),
+        &args.project,
+        Prefer::Cluster,
+        &client,
+    )
+    .await?;
+    let (all, mut chosen) = (client.services().await?, Vec::new());
+    for name in &args.services {
+        chosen.push(
+            match all
+                .iter()
+                .find(|it| it.spec.container_names().any(|own| own == name))
+            {
+                Some(service) => service.id.clone(),
+                None => client.service(name).await?.id,
+            },
+        );
+    }
+    if chosen.is_empty() && args.project.is_given() {
+        let (stack, _) = name::with_services(args.project, Vec::new(), &client).await?;
+        let own = all
+            .iter()
+            .filter(|it| it.spec.labels.get(swarmlet_core::model::NAMESPACE_LABEL) == Some(&stack));
+        chosen.extend(own.map(|it| it.id.clone()));
+    }
+    let mut tasks = client.tasks("", "").await?;
+    tasks.retain(|task| chosen.is_empty() || chosen.contains(&task.service));
+    let used = call(client.usage().read_usage(v1::ReadUsageRequest {})).await?;
+    let rows = usage::rows(&tasks, client.nodes_by_id().await?.values(), &used);
+    print(&list(&rows, args.format.into())?)?;
+    let history = Duration::from_millis(used.history_ms);
+    if rows.is_empty() {
+        eprintln!("note: no task is running: see `swarmlet service ls`");
+    } else if history < ALMOST_A_DAY && args.format == Format::Table {
+        eprintln!(
+            "note: PEAK covers only {}, because a new leader begins a new history",
+            ago(history).to_lowercase()
+        );
+    }
+    if rows.iter().any(|row| row.memory_bytes.is_none()) {
+        eprintln!(
+            "note: a task has values after it has run for 10 s, on a ready node of version 0.3 or later"
+        );
+    }
+    Ok(())
+}

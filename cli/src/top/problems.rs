@@ -1,0 +1,74 @@
+//! What needs attention: the findings of `doctor`, and the latest deployment of each stack.
+
+use swarmlet_core::model::DeploymentState;
+use swarmlet_proto::v1::FindingLevel;
+
+use super::feed::Lists;
+use super::model::Level;
+
+#[derive(Debug)]
+pub(crate) struct Problem {
+    /// [`Level::Busy`] for a deployment that still runs.
+    pub(crate) level: Level,
+    pub(crate) text: String,
+    /// It may be empty.
+    pub(crate) remedy: String,
+    /// The service whose condition says the same.
+    pub(crate) service: Option<String>,
+}
+
+/// The most important one is first.
+pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
+    let findings = |level| {
+        lists
+            .findings
+            .iter()
+            .filter(move |it| it.level() == level)
+            .map(|it| Problem {
+                level: Level::Bad,
+                text: it.text.clone(),
+                remedy: it.remedy.clone(),
+                service: (it.check == "services")
+                    .then(|| {
+                        it.text
+                            .split(':')
+                            .next()?
+                            .rsplit(' ')
+                            .next()
+                            .map(str::to_owned)
+                    })
+                    .flatten(),
+            })
+    };
+    let stacks = lists.deployments.iter().filter_map(|one| {
+        let text = format!(
+            "stack {}: deployment {} {}",
+            one.stack, one.number, one.state
+        );
+        let (level, text, remedy) = match (&one.failure, one.state) {
+            (Some(failure), _) => (
+                Level::Bad,
+                format!("{text}: {}", failure.reason),
+                format!(
+                    "read `swarmlet stack logs {}`, then deploy a corrected version",
+                    one.stack
+                ),
+            ),
+            (None, DeploymentState::Running) => (Level::Busy, text, String::new()),
+            (None, _) => return None,
+        };
+        Some(Problem {
+            level,
+            text,
+            remedy,
+            service: None,
+        })
+    });
+    let mut all = Vec::from_iter(
+        findings(FindingLevel::Problem)
+            .chain(stacks)
+            .chain(findings(FindingLevel::Warning)),
+    );
+    all.sort_by_key(|it| it.level);
+    all
+}

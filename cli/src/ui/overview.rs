@@ -1,0 +1,129 @@
+//! The first page: is anything wrong, and what comes next?
+
+use maud::{Markup, html};
+use swarmlet_proto::v1::ReadHistoryResponse;
+
+use super::chart;
+use super::parts::{View, advice, class, meter, state, table};
+use crate::output::{counted, title};
+use crate::top::hosts::{self, HostColumn};
+use crate::top::model::{Level, summary};
+use crate::top::problems::{self, Problem};
+use crate::top::services::{self, ServiceLine};
+
+/// The page of the host has the others.
+const TASKS_PER_HOST: usize = 24;
+
+const EVENTS: usize = 8;
+
+pub(super) fn page(view: &View<'_>, history: &ReadHistoryResponse) -> Markup {
+    let lists = &view.data.lists;
+    let lines = services::lines(lists, view.now);
+    let rows = html! {
+        @for line in &lines {
+            @let is_published = lists.services.iter().any(|it| it.id == line.id && !it.spec.ports.is_empty());
+            tr {
+                th { a href={ "services/" (line.name) } { (line.name) } }
+                // The cause of a trouble is at the top of the page.
+                td { (state(line.level, line.state.split(':').next().unwrap_or_default())) }
+                td { (line.tasks) }
+                @for text in chart::traffic(lists.usage.services.get(&line.name).filter(|_| is_published)) { td { (text) } }
+                td { (line.cpu) }
+                td { (line.memory) }
+            }
+        }
+    };
+    let headers = [
+        "Service", "State", "Tasks", "Requests", "Errors", "p95", "CPU", "Memory",
+    ];
+    html! {
+        (verdict(view, &lines))
+        section #services { h2 { "Services" } (table(&headers, &rows, "No services yet. Deploy a Compose file with `swarmlet stack deploy`.")) }
+        (chart::section(view, history))
+        section {
+            h2 { "Hosts" }
+            div.hosts { @for column in hosts::columns(&lists.nodes, &lists.tasks, view.now) { (host(view, &column)) } }
+        }
+        section { h2 { "Latest changes" } (view.events(EVENTS, |it| it.kind != "task")) }
+    }
+}
+
+fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
+    let mut problems = problems::all(&view.data.lists);
+    // Findings wait until a trouble has lasted, but the headline must agree with the table below it.
+    for line in lines.iter().filter(|it| it.level != Level::Good) {
+        if !problems
+            .iter()
+            .any(|it| it.service.as_ref() == Some(&line.name))
+        {
+            let (text, remedy) = (
+                format!("{}: {}", line.name, line.state),
+                line.advice.clone().unwrap_or_default(),
+            );
+            problems.push(Problem {
+                level: line.level,
+                text,
+                remedy,
+                service: Some(line.name.clone()),
+            });
+        }
+    }
+    problems.sort_by_key(|it| it.level);
+    let (level, headline) = match problems.iter().filter(|it| it.level == Level::Bad).count() {
+        0 if view.trouble.is_some() => (Level::Busy, "The current state is unknown".to_owned()),
+        0 if problems.is_empty() => (Level::Good, "Everything is running".to_owned()),
+        0 => (
+            Level::Busy,
+            format!("{} to watch", counted(problems.len(), "change")),
+        ),
+        count => (Level::Bad, counted(count, "problem")),
+    };
+    html! {
+        section #verdict {
+            h1.state.(class(level)) { (headline) }
+            p.quiet { (summary(&view.data.lists)) }
+            @for problem in &problems {
+                div.card.problem.(class(problem.level)) {
+                    @if let Some(name) = &problem.service {
+                        a href={ "services/" (name) } { (name) } ": "
+                        (problem.text.split_once(": ").map_or("", |(_, cause)| cause))
+                    } @else { (problem.text) }
+                    @if !problem.remedy.is_empty() { p.quiet { (advice(&title(&problem.remedy))) } }
+                }
+            }
+        }
+    }
+}
+
+fn host(view: &View<'_>, host: &HostColumn) -> Markup {
+    let lists = &view.data.lists;
+    let is_ready = lists
+        .nodes
+        .iter()
+        .any(|it| it.node.id == host.id && it.node.is_ready());
+    let [requests, errors, _] =
+        chart::traffic(lists.usage.nodes.get(host.id.as_str()).filter(|_| is_ready));
+    html! {
+        article.card {
+            div.heading { h3 { a href={ "hosts/" (host.id) } { (host.name) } } span { (state(host.level, &host.state)) } }
+            dl {
+                @for (name, share) in [("CPU", host.cpu), ("Memory", host.memory)] {
+                    dt { (name) }
+                    dd {
+                        @if let Some(used) = share.used.filter(|_| is_ready) {
+                            (used) "%" span.quiet { " · " (share.reserved) "% reserved" } (meter(used, 100))
+                        } @else { "-" }
+                    }
+                }
+                dt { "Requests" }
+                dd { (requests) @if requests != "-" { span.quiet { " · " (errors) " errors" } } }
+            }
+            p {
+                @for (name, level) in host.tasks.iter().take(TASKS_PER_HOST) {
+                    span.chip.(class(if is_ready { *level } else { Level::Bad })) { (name) } " "
+                }
+                @if host.tasks.len() > TASKS_PER_HOST { span.quiet { "+" (host.tasks.len() - TASKS_PER_HOST) " more" } }
+            }
+        }
+    }
+}
