@@ -94,7 +94,8 @@ impl Large {
                 ],
             ));
             before = after;
-            if rows.len() == 1 {
+            // An earlier program may be measured for comparison.
+            if rows.len() == 1 && self.command("ui --help").is_ok() {
                 rows.push(self.browse(tasks)?);
             }
         }
