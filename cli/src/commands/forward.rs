@@ -4,6 +4,7 @@
 //! is the other end. A half-close is passed on, and every failure becomes a reset.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -11,7 +12,7 @@ use prost::bytes::BytesMut;
 use swarmlet_proto::v1::{self, exec_input::Kind as Input, exec_output::Kind as Output};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
 use tonic::Streaming;
 
@@ -30,6 +31,13 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// The connection to the cluster that new calls use.
+struct Link {
+    target: Target,
+    /// The client, and when it has connected.
+    current: Mutex<(Client, Instant)>,
+}
 
 /// An open connection to the port of a task.
 struct Remote {
@@ -51,6 +59,10 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
         &client,
     )
     .await?;
+    let link = Arc::new(Link {
+        target: target.clone(),
+        current: Mutex::new((client.clone(), Instant::now())),
+    });
     let (mut ports, mut text) = (Vec::new(), String::new());
     for ForwardedPort { local, remote } in args.ports {
         let listener = match TcpListener::bind((Ipv4Addr::LOCALHOST, local)).await {
@@ -79,8 +91,9 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
         tokio::spawn(tokio::time::timeout(PATIENCE, async move {
             while receive(&mut probe.output).await.is_ok() {}
         }));
-        ports.push(accept(listener, &client, request));
+        ports.push(accept(listener, &link, request));
     }
+    drop(client);
     print(&text)?;
     eprintln!("Press Ctrl-C to stop.");
     waiting::be_quiet();
@@ -88,17 +101,35 @@ pub(crate) async fn run(mut args: ForwardArgs, target: &Target) -> Result<()> {
     Ok(())
 }
 
-async fn accept(listener: TcpListener, client: &Client, request: v1::ExecForward) {
+impl Link {
+    /// A daemon that hangs keeps its connection open, so the client would never choose another host.
+    async fn open(&self, request: &v1::ExecForward) -> Result<Remote> {
+        let (client, since) = self.current.lock().await.clone();
+        let opened = open(&client, request).await;
+        if let Err(error) = &opened
+            && let Some(ClientError::Deadline(_)) = error.downcast_ref()
+        {
+            // The lock lets only the first of the waiting calls connect.
+            let mut current = self.current.lock().await;
+            if current.1 == since {
+                *current = (self.target.connect().await?, Instant::now());
+            }
+        }
+        opened
+    }
+}
+
+async fn accept(listener: TcpListener, link: &Arc<Link>, request: v1::ExecForward) {
     loop {
         let Ok((local, _)) = listener.accept().await else {
             // No file descriptor is free.
             sleep(PAUSE).await;
             continue;
         };
-        let (client, request) = (client.clone(), request.clone());
+        let (link, request) = (link.clone(), request.clone());
         tokio::spawn(async move {
             // An error of the local socket means that its client has gone.
-            if let Err(error) = serve(local, &client, &request).await
+            if let Err(error) = serve(local, &link, &request).await
                 && !error.is::<std::io::Error>()
             {
                 eprintln!("warning: a connection was reset: {error:#}");
@@ -107,14 +138,14 @@ async fn accept(listener: TcpListener, client: &Client, request: v1::ExecForward
     }
 }
 
-async fn serve(mut local: TcpStream, client: &Client, request: &v1::ExecForward) -> Result<()> {
+async fn serve(mut local: TcpStream, link: &Link, request: &v1::ExecForward) -> Result<()> {
     local.set_nodelay(true)?;
     local.set_zero_linger()?;
     let deadline = Instant::now() + PATIENCE;
     let Remote {
         input, mut output, ..
     } = loop {
-        match open(client, request).await {
+        match link.open(request).await {
             Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
             opened => break opened?,
         }

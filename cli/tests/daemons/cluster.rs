@@ -63,7 +63,7 @@ impl Output {
 }
 
 /// A daemon in the foreground; killed when dropped.
-pub(crate) struct Daemon(Child);
+pub(crate) struct Daemon(pub(crate) Child);
 
 impl Drop for Daemon {
     fn drop(&mut self) {

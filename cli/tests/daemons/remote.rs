@@ -2,11 +2,14 @@
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::cluster::{Cluster, Output, wait_until};
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, Daemon, Output, wait_until};
 
 /// Runs the command on this machine, with the socket of the host, and counts the calls. `node0` is the first node.
 const SSH: &str = r#"#!/bin/sh
@@ -154,6 +157,34 @@ fn input_output_and_logs_pass_through_ssh() {
             count => Err(format!("{count} processes")),
         },
     );
+}
+
+#[test]
+fn slow_forward_leaves_a_manager_that_hangs() {
+    let cluster = Cluster::new(3);
+    cluster.init(0);
+    for node in [1, 2] {
+        cluster.join(node, "manager");
+    }
+    cluster.typed("service create --name=db --constraint=node.hostname==host1 /bin/sleep 600");
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let ports = format!("0:{}", server.local_addr().unwrap().port());
+    let mut command = Laptop::new(&cluster).command("node2,node0", &["forward", "db", &ports]);
+    let mut forward = Daemon(command.stdout(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(forward.0.stdout.take().unwrap()).lines();
+    let line = lines.next().unwrap().unwrap();
+    std::thread::spawn(move || {
+        for mut client in server.incoming().flatten().take(2) {
+            // The first client is the command's probe, which may have gone.
+            let _ = client.write_all(b"hello");
+        }
+    });
+
+    cluster.signal(cluster.pid(2, "daemon.pid"), Signal::STOP);
+    let client = TcpStream::connect(line.split(' ').nth(1).unwrap()).unwrap();
+    let answer = std::io::read_to_string(client);
+    cluster.signal(cluster.pid(2, "daemon.pid"), Signal::CONT);
+    assert_eq!(answer.unwrap(), "hello");
 }
 
 /// The number of `swarmlet dial-stdio` processes of these nodes.
