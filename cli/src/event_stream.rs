@@ -3,23 +3,14 @@
 //! If the connection breaks, the stream connects again and continues after the last log entry that it has seen. Every
 //! manager has the same events, so nothing is missing and nothing comes twice.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
-use tokio::time::{Instant, sleep};
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::client::{ClientError, call, status_error};
+use crate::reconnect::reconnect;
 use crate::remote::Target;
-use crate::waiting::Wait;
-
-/// How long to try to connect again. A daemon restarts within seconds, even if its log is long.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// A stream of events that survives interruptions.
 pub(crate) struct EventStream {
@@ -71,42 +62,26 @@ impl EventStream {
                 Ok(None) => Status::unavailable("the daemon ended the stream"),
                 Err(status) => status,
             };
-            self.reconnect(error).await?;
+            self.resume(error).await?;
         }
     }
 
-    async fn reconnect(&mut self, mut error: Status) -> Result<(), Ended> {
-        let _wait = Wait::at_most(PATIENCE, "a new connection to the daemon");
-        let end = Instant::now() + PATIENCE;
-        while is_passing(&error) && Instant::now() < end {
-            let attempt = match self.target.connect().await {
-                Ok(client) => client.events().read_events(self.request).await,
+    async fn resume(&mut self, error: Status) -> Result<(), Ended> {
+        let (target, request) = (&self.target, self.request);
+        let open = || async move {
+            match target.connect().await {
+                Ok(client) => client.events().read_events(request).await,
                 Err(error) => Err(Status::unavailable(format!("{error:#}"))),
-            };
-            match attempt {
-                Ok(response) => {
-                    self.stream = response.into_inner();
-                    return Ok(());
-                }
-                Err(status) => error = status,
             }
-            sleep(PAUSE).await;
-        }
-        let error = status_error(&error);
-        Err(match self.request.begin {
-            Some(Begin::After(cursor)) => Ended::After { error, cursor },
-            _ => Ended::AtOnce(error),
-        })
+        };
+        let response = reconnect(error, open).await.map_err(|status| {
+            let error = status_error(&status);
+            match request.begin {
+                Some(Begin::After(cursor)) => Ended::After { error, cursor },
+                _ => Ended::AtOnce(error),
+            }
+        })?;
+        self.stream = response.into_inner();
+        Ok(())
     }
-}
-
-/// Whether the same request may succeed later. A node that has left its swarm, for example, refuses it for good.
-fn is_passing(status: &Status) -> bool {
-    let lasting = [
-        Code::FailedPrecondition,
-        Code::InvalidArgument,
-        Code::PermissionDenied,
-        Code::Unimplemented,
-    ];
-    !lasting.contains(&status.code())
 }

@@ -2,6 +2,8 @@
 //!
 //! There is no read-ahead: while a write blocks, the daemon waits, too.
 
+mod resuming;
+
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
@@ -11,9 +13,11 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_logs_response::Kind;
 use tonic::Streaming;
 
-use crate::client::{Client, ClientError, call, status_error};
+use crate::client::{Client, ClientError, call};
 use crate::output::{LogLines, LogStyle, Out, plain};
 use crate::waiting::Wait;
+
+pub(crate) use resuming::LogStream;
 
 /// Maximum time without data from the daemon while logs are read to their end. The daemon gives
 /// up silent nodes long before that.
@@ -48,7 +52,7 @@ pub(crate) async fn show_last(client: &Client, task: &TaskId) {
         Ok(())
     };
     let shown = async {
-        let mut stream = open(client, request).await?;
+        let mut stream = LogStream::open(client, request).await?;
         copy(&mut stream, &mut lines, Some(SILENCE), write).await
     };
     if let Err(error) = shown.await {
@@ -56,7 +60,7 @@ pub(crate) async fn show_last(client: &Client, task: &TaskId) {
     }
 }
 
-/// Asks for a log.
+/// Asks for a log that ends with its connection, for views that then read it anew.
 ///
 /// # Errors
 /// [`ClientError`] if the request is refused.
@@ -72,7 +76,7 @@ pub(crate) async fn open(
 /// # Errors
 /// The log breaks off, sends nothing for `silence`, or cannot be written.
 pub(crate) async fn copy(
-    stream: &mut Streaming<v1::ReadLogsResponse>,
+    stream: &mut LogStream,
     lines: &mut LogLines,
     silence: Option<Duration>,
     mut write: impl FnMut(Out, &[u8]) -> io::Result<()>,
@@ -84,7 +88,7 @@ pub(crate) async fn copy(
         let message = match next {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => break Ok(()),
-            Ok(Err(status)) => break Err(status_error(&status)),
+            Ok(Err(error)) => break Err(error),
             Err(_) => break Err(ClientError::Deadline(SILENCE)),
         };
         if let Err(error) = take(message, lines, &mut write) {

@@ -25,6 +25,7 @@ mod log_stream;
 mod manual;
 mod output;
 mod progress;
+mod reconnect;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod released;

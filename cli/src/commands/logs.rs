@@ -12,7 +12,7 @@ use swarmlet_proto::v1;
 use super::project::name::{self, Prefer};
 use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskCommand, TaskLogsArgs};
 use crate::client::Client;
-use crate::log_stream::{SILENCE, copy, open};
+use crate::log_stream::{LogStream, SILENCE, copy};
 use crate::output::{LogForm, LogLines, LogStyle, Out};
 
 /// Runs a `task` command.
@@ -73,7 +73,7 @@ pub(super) async fn follow_raw(task: &TaskId, client: &Client) -> Result<()> {
         form: LogForm::Raw,
         ..LogStyle::default()
     });
-    let mut stream = open(client, request).await?;
+    let mut stream = LogStream::open(client, request).await?;
     copy(&mut stream, &mut lines, None, write).await
 }
 
@@ -98,7 +98,7 @@ async fn show(flags: &LogFlags, wanted: v1::ReadLogsRequest, client: &Client) ->
         ..wanted
     };
     let mut lines = LogLines::new(style(flags));
-    let mut stream = open(client, request).await?;
+    let mut stream = LogStream::open(client, request).await?;
     // Ctrl-C ends this process by its signal, which needs no cleanup: the nodes stop reading
     // when the connection closes.
     let silence = (!flags.follow).then_some(SILENCE);

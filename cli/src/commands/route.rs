@@ -10,8 +10,8 @@ use swarmlet_proto::v1::{self, read_logs_response::Kind};
 
 use super::project::name::{self, Prefer};
 use crate::args::{Format, RouteCommand, RouteLogsArgs};
-use crate::client::{Client, status_error};
-use crate::log_stream;
+use crate::client::Client;
+use crate::log_stream::LogStream;
 use crate::output::{RequestRow, Style, line, list, print, route_rows};
 
 /// Runs a `route` command.
@@ -67,13 +67,9 @@ async fn logs(mut args: RouteLogsArgs, client: &Client) -> Result<()> {
         }),
         ..v1::ReadLogsRequest::default()
     };
-    let mut stream = log_stream::open(client, request).await?;
+    let mut stream = LogStream::open(client, request).await?;
     let (mut hosts, mut lines) = (BTreeMap::new(), Vec::new());
-    while let Some(message) = stream
-        .message()
-        .await
-        .map_err(|status| status_error(&status))?
-    {
+    while let Some(message) = stream.message().await? {
         match message.kind {
             Some(Kind::Source(source)) => drop(hosts.insert(source.task_id, source.hostname)),
             Some(Kind::Warning(text)) => eprintln!("warning: requests are missing: {text}"),

@@ -323,6 +323,36 @@ fn following_goes_on_over_new_tasks_and_ends_with_the_service() {
 }
 
 #[test]
+fn following_loses_and_repeats_no_line_when_the_daemon_restarts() {
+    let cluster = Cluster::with_workers(0);
+    let count = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.1; done";
+    create(&cluster, "ng", "1", count);
+    let follow = Following::start(&cluster, 0, &["service", "logs", "-f", "--raw", "ng"]);
+    let mut expected = 1;
+    let mut read = |count: usize| {
+        for _ in 0..count {
+            let mut lines = std::iter::repeat_with(|| follow.waits_for(""));
+            let line = lines.find(|line| !line.starts_with("stderr: "));
+            assert_eq!(line, Some(expected.to_string()));
+            expected += 1;
+        }
+    };
+    read(60);
+    cluster.kill_daemon(0);
+    let first = cluster.start_daemon(0);
+    read(60);
+    cluster.signal(cluster.pid(0, "daemon.pid"), rustix::process::Signal::TERM);
+    wait_until("the daemon has stopped", || {
+        (!cluster.socket(0).exists())
+            .then_some(())
+            .ok_or(String::new())
+    });
+    drop(first);
+    let _second = cluster.start_daemon(0);
+    read(60);
+}
+
+#[test]
 fn a_node_that_is_away_gives_a_partial_result_at_once() {
     let cluster = three();
     create(&cluster, "ng", "3", "echo here; exec sleep 600");

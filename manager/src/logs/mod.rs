@@ -25,7 +25,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt, stream};
 use swarmlet_core::logs::{Labelled, Target};
 use swarmlet_core::model::NodeId;
 use swarmlet_core::state::State;
@@ -134,7 +134,12 @@ impl Logs for LogsService {
                 () = reader.run() => {}
             }
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+        // Without an error, the client would take the log for complete.
+        let stop = self.stop.clone();
+        let cut_off = stream::iter([Err(stopping())])
+            .filter(move |_| std::future::ready(stop.is_cancelled()));
+        let messages = ReceiverStream::new(receiver).chain(cut_off);
+        Ok(Response::new(Box::pin(messages)))
     }
 
     async fn ask_agents(
@@ -175,9 +180,13 @@ impl Logs for LogsService {
         tokio::select! {
             // Nothing is ever sent here: the sender is dropped when the reader ends.
             _ = over => Ok(Response::new(v1::PublishLogsResponse {})),
-            () = self.stop.cancelled() => Err(Status::unavailable("this manager is stopping")),
+            () = self.stop.cancelled() => Err(stopping()),
         }
     }
+}
+
+fn stopping() -> Status {
+    Status::unavailable("this manager is stopping")
 }
 
 /// Finds the services or the task that the user wants to read.

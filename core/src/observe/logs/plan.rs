@@ -248,8 +248,9 @@ fn add_steps(plan: &mut Plan, state: &State, service: &ServiceId) {
 /// Adds the containers of a task whose names are wanted. The main one has the name of the service.
 fn add(plan: &mut Plan, state: &State, task: &Task, is_wanted: impl Fn(&str) -> bool) {
     let Some(node) = &task.node else {
-        // A task that will never be placed has no log either.
-        if task.is_live() {
+        // A task that will never be placed has no log either. In a crash loop, one always waits for its restart.
+        let is_pausing = task.restart.failures > 0 && task.status.error.is_none();
+        if task.is_live() && !is_pausing {
             plan.missing.insert(Missing::Task {
                 name: task.container_name(),
                 reason: task.status.error.clone(),
@@ -401,6 +402,19 @@ mod tests {
         assert!(lines(&world, &target).is_empty(), "nothing was started yet");
         come_to(&mut world, TaskState::Running);
         assert_eq!(lines(&world, &target).len(), 2);
+    }
+
+    #[test]
+    fn the_pause_before_a_restart_leaves_no_gap() {
+        let (mut world, target) = world();
+        world.settle();
+        come_to(&mut world, TaskState::Running);
+        world.report(&world.members()[0].id, TaskState::Failed);
+        for command in crate::orchestrator::reconcile(&world.state, world.now, 7) {
+            world.ok(command);
+        }
+        assert!(world.members().iter().any(|task| task.node.is_none()));
+        assert_eq!(plan(&world.state, &target).missing, BTreeSet::new());
     }
 
     #[test]
