@@ -7,7 +7,7 @@ use super::{Format, ProjectFlags};
 /// `swarmlet stats`.
 #[derive(Debug, Args)]
 pub(crate) struct StatsArgs {
-    /// Show only the tasks of these services
+    /// Show only these services, or tasks such as web.1
     #[arg(value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
     /// Print as table or json

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use swarmlet_core::model::Task;
 use swarmlet_proto::v1;
 
 use super::project::name::{self, Prefer};
@@ -27,7 +28,14 @@ pub(crate) async fn run(mut args: StatsArgs, target: &Target) -> Result<()> {
     )
     .await?;
     let (all, mut chosen) = (client.services().await?, Vec::new());
+    let (mut tasks, mut slots) = (client.tasks("", "").await?, Vec::new());
     for name in &args.services {
+        let is_named = |task: &&Task| task.parts().any(|part| part.name() == *name);
+        let before = slots.len();
+        slots.extend(tasks.iter().filter(is_named).map(|task| task.id.clone()));
+        if slots.len() > before {
+            continue;
+        }
         chosen.push(
             match all
                 .iter()
@@ -38,15 +46,16 @@ pub(crate) async fn run(mut args: StatsArgs, target: &Target) -> Result<()> {
             },
         );
     }
-    if chosen.is_empty() && args.project.is_given() {
+    if args.services.is_empty() && args.project.is_given() {
         let (stack, _) = name::with_services(args.project, Vec::new(), &client).await?;
         let own = all
             .iter()
             .filter(|it| it.spec.labels.get(swarmlet_core::model::NAMESPACE_LABEL) == Some(&stack));
         chosen.extend(own.map(|it| it.id.clone()));
     }
-    let mut tasks = client.tasks("", "").await?;
-    tasks.retain(|task| chosen.is_empty() || chosen.contains(&task.service));
+    if !chosen.is_empty() || !slots.is_empty() {
+        tasks.retain(|task| chosen.contains(&task.service) || slots.contains(&task.id));
+    }
     let used = call(client.usage().read_usage(v1::ReadUsageRequest {})).await?;
     let rows = usage::rows(&tasks, client.nodes_by_id().await?.values(), &used);
     print(&list(&rows, args.format.into())?)?;

@@ -123,6 +123,8 @@ fn requests_and_use_of_all_hosts_reach_commands_metrics_and_the_page() {
             .then_some(())
             .ok_or(rows)
     });
+    let one = cluster.typed("stats web.2");
+    assert!(one.contains("web.2") && !one.contains("web.1"), "{one}");
     let metrics = cluster.page(1, "/metrics");
     for name in [
         "cpu_seconds_total",
