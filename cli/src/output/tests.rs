@@ -127,7 +127,7 @@ fn services_are_listed_with_the_reason_to_wait() {
     let notes: Vec<String> = rows.iter().flat_map(|row| row.notes()).collect();
     let expected = [
         "ng: no-node: ng.2: no suitable node (insufficient resources on 2 nodes)",
-        "  -> compare `swarmlet service inspect --pretty ng` with `swarmlet node ls`",
+        "  -> compare `swarmlet service inspect --pretty ng` with `swarmlet node inspect --pretty NODE`",
     ];
     assert_eq!(notes, expected);
     let json = list(&rows[1..], Style::Json).unwrap();

@@ -104,8 +104,8 @@ pub(super) fn may_remove(
     if votes {
         return Err(Status::failed_precondition(format!(
             "node {} is a cluster manager and is a member of the raft cluster. It must be demoted \
-             to worker before removal",
-            node.id
+             to worker before removal: run `swarmlet node demote {}` first",
+            node.id, node.description.hostname
         )));
     }
     if node.status.state != NodeState::Down {

@@ -16,7 +16,8 @@ mod trouble;
 use std::fmt;
 
 use crate::model::{
-    NAMESPACE_LABEL, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateState,
+    ContainerStatus, NAMESPACE_LABEL, Node, NodeState, Service, Task, TaskState, Timestamp,
+    UpdateState,
 };
 
 pub use counts::{Counts, at_once};
@@ -147,8 +148,8 @@ pub fn of<'a>(
     ServiceCondition {
         word,
         counts,
+        advice: advice(word, service, detail.as_deref().unwrap_or_default()),
         detail: detail.filter(|detail| !detail.is_empty()),
-        advice: advice(word, service),
     }
 }
 
@@ -217,7 +218,8 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
         (None, None) if counts.is_short() => (Word::Starting, obstacle(seen)),
         (None, None) if state == Some(UpdateState::RollbackCompleted) && gate.is_none() => {
             let reason = service.release().map(|release| release.reason.clone());
-            (Word::RolledBack, reason.or(message))
+            let plain = || both(message, trouble::of_update(seen));
+            (Word::RolledBack, reason.or_else(plain))
         }
         (None, None) => (Word::Running, trouble::recent_failure(seen).or(gate)),
     }
@@ -253,13 +255,23 @@ fn obstacle(seen: &Seen<'_>) -> Option<String> {
     starting.find_map(|task| Some(format!("{}: {}", task.name(), task.status.error.as_ref()?)))
 }
 
-fn advice(word: Word, service: &Service) -> Option<String> {
+fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
     let name = &service.spec.name;
     // The log of a service has only its main container.
     let names = service.spec.container_names();
     let logs = names.map(|name| format!("`swarmlet service logs {name}`"));
     let logs = format!("read {}", logs.collect::<Vec<_>>().join(" or "));
     Some(match word {
+        // A program that the kernel kills writes nothing about it.
+        Word::Failed | Word::CrashLoop | Word::Restarting
+            if detail.contains(ContainerStatus::OUT_OF_MEMORY) =>
+        {
+            format!(
+                "raise its memory limit, or free memory on its host: see `swarmlet stats {name}`"
+            )
+        }
+        // The scheduler has named a better command.
+        Word::NoNode if detail.contains("`swarmlet ") => return None,
         Word::UpdatePaused if service.previous_spec.is_some() => {
             let back = match service.spec.labels.get(NAMESPACE_LABEL) {
                 Some(stack) => format!("stack rollback {stack}"),
@@ -274,9 +286,9 @@ fn advice(word: Word, service: &Service) -> Option<String> {
         Word::Rejected => format!(
             "correct the service; `swarmlet service ps --no-trunc {name}` shows each attempt"
         ),
-        Word::NoNode => {
-            format!("compare `swarmlet service inspect --pretty {name}` with `swarmlet node ls`")
-        }
+        Word::NoNode => format!(
+            "compare `swarmlet service inspect --pretty {name}` with `swarmlet node inspect --pretty NODE`"
+        ),
         Word::NotListening => {
             "publish the port on which the program listens, on all addresses".to_owned()
         }

@@ -275,5 +275,29 @@ fn a_failed_update_stays_visible() {
     let mut world = failed(FailureAction::Rollback);
     world.pass(Duration::from_secs(100));
     world.settle();
-    check(&world, "2/2 rolled-back…");
+    check(
+        &world,
+        "2/2 rolled-back: rollback completed; web.1 of the new version failed: boom",
+    );
+}
+
+#[test]
+fn advice_follows_the_cause() {
+    let world = running(1, |_| {});
+    let service = world.state.service(&service_id(1)).unwrap();
+    for (word, detail, expected) in [
+        (Word::CrashLoop, "exit (1)", Some("service logs web")),
+        (
+            Word::CrashLoop,
+            "exit (137): out of memory",
+            Some("memory limit"),
+        ),
+        (Word::NoNode, "no suitable node", Some("node inspect")),
+        (Word::NoNode, "run `swarmlet volume move data NODE`", None),
+    ] {
+        match (advice(word, service, detail), expected) {
+            (Some(text), Some(part)) => assert!(text.contains(part), "{text}"),
+            (text, _) => assert_eq!(text.as_deref(), expected),
+        }
+    }
 }

@@ -45,6 +45,17 @@ pub(super) fn recent_failure(seen: &Seen<'_>) -> Option<String> {
     ))
 }
 
+/// The failure that has ended the last update, while the history has its task.
+pub(super) fn of_update(seen: &Seen<'_>) -> Option<String> {
+    let id = seen.service.update_status.as_ref()?.failed_task.as_ref()?;
+    let task = seen.tasks.iter().find(|task| task.id == *id)?;
+    let error = task.status.error.as_ref()?;
+    Some(format!(
+        "{} of the new version failed: {error}",
+        task.name()
+    ))
+}
+
 fn of_live(seen: &Seen<'_>, task: &Task, slot: &[&Task]) -> Option<(Word, String)> {
     let (name, state) = (task.name(), task.status.state);
     if let Some(node) = seen.lost_node(task) {

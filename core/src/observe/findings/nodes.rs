@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::FindingLevel::{Problem, Warning};
 use super::{CERTIFICATE, DISK, Finding, NODE, NODE_PROBLEM};
 use crate::model::{
-    self, Availability, Impairment, Node, NodeState, Place, ProblemKind, RuntimeKind,
+    self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
 };
 use crate::state::State;
 use crate::{diagnosis, liveness};
@@ -56,12 +56,17 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
 }
 
 /// A node that was drained, has left or has announced its end is not posted.
-fn absent(node: &Node) -> Option<Finding> {
+pub(super) fn absent(node: &Node) -> Option<Finding> {
     let status = Some(&node.status).filter(|it| it.state != NodeState::Ready)?;
     let is_planned = node.spec.availability == Availability::Drain
         || node.noticed().is_some()
         || status.message == liveness::HAS_LEFT;
     let from = (status.state == NodeState::Down && !is_planned).then_some(status.since);
+    let host = &node.description.hostname;
+    let removal = match node.spec.role {
+        Role::Manager => format!("`swarmlet node demote {host}`, then `swarmlet node rm {host}`"),
+        Role::Worker => format!("`swarmlet node rm {host}`"),
+    };
     let found = Problem.of(
         "nodes",
         format!(
@@ -70,12 +75,9 @@ fn absent(node: &Node) -> Option<Finding> {
             status.state,
             status.message
         ),
-        &format!(
-            "start the host and its daemon, or remove the node: `swarmlet node rm {}`",
-            node.description.hostname
-        ),
+        &format!("start the host and its daemon, or remove the node: {removal}"),
     );
-    let found = found.posted(NODE, &node.description.hostname, from);
+    let found = found.posted(NODE, host, from);
     Some(found.numbered(status.since.0))
 }
 

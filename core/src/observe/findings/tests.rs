@@ -5,7 +5,7 @@ use crate::backup_schedule::{self, Settings};
 use crate::command::Command;
 use crate::model::{
     BackupSchedule, GoodBackup, LastBackup, NodeState, Operation, OperationAction, OperationId,
-    OperationKind, ReportedVolume, TaskState, Volume, VolumeList,
+    OperationKind, ReportedVolume, Role, TaskState, Volume, VolumeList,
 };
 use crate::operations::Plan;
 use crate::testing::{World, ingress, node_id, spec, volume};
@@ -97,6 +97,19 @@ fn a_service_on_a_lost_node_is_down_after_a_minute() {
     world.node_is(1, NodeState::Down);
     check(&world, 50, &["node-lost"]);
     check(&world, 60, &["node-lost", "service-down"]);
+}
+
+#[test]
+fn a_lost_manager_is_demoted_before_its_removal() {
+    let mut world = database();
+    world.node_is(1, NodeState::Down);
+    let mut node = world.state.nodes().next().unwrap().clone();
+    for (role, is_demoted) in [(Role::Worker, false), (Role::Manager, true)] {
+        node.spec.role = role;
+        let remedy = nodes::absent(&node).unwrap().remedy;
+        assert!(remedy.ends_with("`swarmlet node rm n1`"), "{remedy}");
+        assert_eq!(remedy.contains("`swarmlet node demote n1`"), is_demoted);
+    }
 }
 
 #[test]
