@@ -559,7 +559,7 @@ fn chain(sender: Ipv4Addr) -> String {
     format!("from_{}", sender.to_string().replace('.', "_"))
 }
 
-fn remove_if_there(result: std::io::Result<()>) -> std::io::Result<()> {
+pub(crate) fn remove_if_there(result: std::io::Result<()>) -> std::io::Result<()> {
     result.or_else(|error| {
         if error.kind() == std::io::ErrorKind::NotFound {
             Ok(())

@@ -53,7 +53,7 @@ const PAGES: &[(&str, Example)] = &[
     ("docs/balancer.md#stand-alone", RunsAfter(AS_IT_IS)),
     ("docs/troubleshooting.md", RunsAfter(AS_IT_IS)),
     ("docs/monitoring.md#cpu-and-memory", RunsAfter(AS_IT_IS)),
-    ("docs/access.md", RunsAfter(KEY_OF_ALICE)),
+    ("docs/access.md#add-a-viewer", RunsAfter(KEY_OF_ALICE)),
     ("docs/operation.md", RunsAfter(AS_IT_IS)),
     ("docs/backups.md", RunsAfter(AS_IT_IS)),
     (

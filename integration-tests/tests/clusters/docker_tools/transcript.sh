@@ -13,7 +13,7 @@ type_in() {
     sed -E 's/\b[a-z0-9]{25}\b/ID/g; s/^[a-z0-9]{12}\b/ID/; s/\.[a-z0-9]{12}@/.ID@/
         s/([0-9]+|[Ll]ess than a|[Aa]bout a) (second|minute)s? ago/TIME/g
         s/20[0-9-]{8}[T ][0-9:.]+(Z| \+0000 utc)/TIME/g; s/"Index": [0-9]+/"Index": N/; s/[ \t]+/ /g; s/ $//
-        s/rpc error: code = \w+ desc = //; s/Invalid filter/invalid filter/; s/ as an ingress port//
+        s/rpc error: code = \w+ desc = //; s/Invalid filter/invalid filter/; s/ as an ingress port//; s/(be removed): run .*/\1/
         s/Failed TIME "error while removing network.*/Shutdown TIME/' said
 }
 ok() { type_in 0 "$1"; }

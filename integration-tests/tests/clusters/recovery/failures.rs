@@ -16,7 +16,8 @@ const HOME: usize = 2;
 const BRAKE: &str =
     "CREATE TABLE brake (a int CHECK (pg_sleep(a) IS NOT NULL)); INSERT INTO brake VALUES (3)";
 
-const RESTORE: &str = "swarmlet volume restore --yes shop_data s3://example-backups/good.backup";
+const RESTORE: &str =
+    "swarmlet volume restore --yes shop_data s3://example-backups/prod/good.backup";
 
 #[test]
 fn a_restore_survives_a_kill_of_each_party() {
@@ -26,7 +27,7 @@ fn a_restore_survives_a_kill_of_each_party() {
         shop.sql(BRAKE)?;
         let saved = client.rows()?;
         shop.ok(
-            "swarmlet volume backup shop_data s3://example-backups/good.backup --dump postgres",
+            "swarmlet volume backup shop_data s3://example-backups/prod/good.backup --dump postgres",
         )?;
         loads_fail(&shop, client)?;
         // Each restore repeats the one before. The first host leads until it is killed.
