@@ -24,8 +24,10 @@ use crate::{Host, Hosts, Image};
 /// no more than two tests start containers.
 const TESTS_AT_ONCE: usize = 2;
 
-/// Hosts that no test currently uses, in their initial state, with the name of their image. They are removed
-/// when the process ends.
+/// The disks of hosts are in memory. If the hosts for every image and number stayed, they would take over 20 GB.
+const MAX_FREE: usize = TESTS_AT_ONCE;
+
+/// Hosts that no test currently uses, in their initial state, with the name of their image. The oldest are first.
 static FREE: Mutex<Vec<(String, Hosts)>> = Mutex::new(Vec::new());
 
 static MACHINE: Machine = Machine::new();
@@ -102,7 +104,14 @@ impl Drop for SharedHosts {
         // would share it with the processes that this one left.
         let paused = || hosts.iter().try_for_each(Host::pause_engine);
         match hosts.reset().and_then(|()| paused()) {
-            Ok(()) => lock(&FREE).push((self.image.clone(), hosts)),
+            Ok(()) => {
+                let mut free = lock(&FREE);
+                free.push((self.image.clone(), hosts));
+                let oldest = (free.len() > MAX_FREE).then(|| free.remove(0));
+                // A removal takes a second, in which other tests may take hosts.
+                drop(free);
+                drop(oldest);
+            }
             Err(error) => print(&format!(
                 "{test} left hosts that are now removed: {error:#}"
             )),
