@@ -37,7 +37,10 @@ impl Case<'_> {
             Some(finding) => return Err(finding.to_string()),
             None => {}
         }
-        if self.is_cure() && !self.is_manual() && self.is_ready() {
+        if self.is_manual_canary() {
+            return self.wait_for_promotion();
+        }
+        if self.is_cure() && self.is_ready() {
             return Ok(Some(ReleasePhase::Promoted));
         }
         if !self.has_baked(Duration::ZERO) || self.is_in_overtime() {
@@ -131,9 +134,12 @@ impl Case<'_> {
     }
 
     fn has_baked(&self, longer: Duration) -> bool {
-        let waits = self.is_manual() && !self.release.is_blue_green();
         let bake = self.service.spec.release.bake();
-        self.is_informed && !waits && self.age() >= bake.saturating_add(longer)
+        self.is_informed && !self.is_manual_canary() && self.age() >= bake.saturating_add(longer)
+    }
+
+    fn is_manual_canary(&self) -> bool {
+        self.is_manual() && !self.release.is_blue_green()
     }
 
     fn errors_or_slowness(&self) -> Option<Finding> {

@@ -38,6 +38,7 @@
 //! | a node is cut off from the managers | it keeps its last shares. Its counts belong to their round, and to no later one. |
 //! | the host of a task is lost | the task is replaced with its version. Unanswered connects do not count. |
 //! | a new task fails at its start, or does not become ready | rollback, for every failure action |
+//! | the replacement of a new task does not start | rollback at the progress deadline, also before a manual promotion |
 //! | the rollback is refused | the update pauses, and the new tasks stop |
 //! | no requests arrive | the release is promoted after the bake time, with a warning |
 //! | another update begins | its tasks replace the new ones, and are compared with the same old ones |
@@ -61,7 +62,7 @@ use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
     LbPolicy, Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Service, ServiceId,
-    Timestamp, UpdateState, UpdateStatus, Version,
+    Task, TaskState, Timestamp, UpdateState, UpdateStatus, Version,
 };
 use crate::orchestrator::side_by_side::ready_slots;
 use crate::rules;
@@ -238,9 +239,8 @@ impl<'a> Case<'a> {
                 ReleasePhase::Offered if !self.is_manual() && self.is_ready() => {
                     Ok(Some(ReleasePhase::Baking))
                 }
-                ReleasePhase::Offered | ReleasePhase::Promoted | ReleasePhase::Withdrawn => {
-                    Ok(None)
-                }
+                ReleasePhase::Offered => self.wait_for_promotion(),
+                ReleasePhase::Promoted | ReleasePhase::Withdrawn => Ok(None),
             });
         match next {
             Err(cause) => Some(self.fail(cause)),
@@ -304,9 +304,7 @@ impl<'a> Case<'a> {
         if self.age() < usual + limit {
             return Ok(None);
         }
-        let tasks = self.state.tasks_of(&self.service.id);
-        let mut new = tasks.filter(|task| task.is_member() && !self.service.is_outdated(task));
-        let cause = new.find_map(|task| {
+        let cause = self.new_tasks().find_map(|task| {
             let closed = task.closed_ports(self.now).first().map(ToString::to_string);
             task.status.error.clone().or(closed)
         });
@@ -316,6 +314,24 @@ impl<'a> Case<'a> {
         Err(format!(
             "the new tasks were not ready within {seconds} s{cause}{hosts}"
         ))
+    }
+
+    /// A person has any time to promote. A new task that prevents it has the progress deadline to start.
+    fn wait_for_promotion(&self) -> Next {
+        let unstarted = self
+            .new_tasks()
+            .filter(|task| task.status.state < TaskState::Running);
+        match unstarted.map(|task| self.now.since(task.created_at)).max() {
+            Some(waited) if !self.is_ready() => {
+                self.wait_for_tasks(self.age().saturating_sub(waited))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn new_tasks(&self) -> impl Iterator<Item = &Task> {
+        let tasks = self.state.tasks_of(&self.service.id);
+        tasks.filter(|task| task.is_member() && !self.service.is_outdated(task))
     }
 
     /// The time in this phase, without a wait for other services.

@@ -273,6 +273,30 @@ fn a_manual_canary_waits_longer_than_the_progress_deadline() {
 }
 
 #[test]
+fn a_manual_release_ends_if_its_tasks_cannot_be_replaced() {
+    for kind in [canary, blue_green] {
+        let mut rig = Rig::ready(|spec| {
+            kind(spec);
+            spec.release.promote = Some(Promotion::Manual);
+        });
+        let waiting = rig.phase();
+        rig.world.pass(Duration::from_secs(86_400));
+        for number in 1..=3 {
+            rig.world.node_is(number, NodeState::Down);
+        }
+        rig.run(3);
+        let deadline = rig.service().spec.update.progress_deadline();
+        rig.world
+            .pass(deadline.saturating_sub(Duration::from_secs(10)));
+        rig.run(2);
+        assert_eq!(rig.phase(), waiting);
+        assert!(matches!(rig.promote(), Err(NoPromotion::NotReady(_))));
+        rig.run(10);
+        assert_eq!(rig.phase(), Some(ReleasePhase::Withdrawn));
+    }
+}
+
+#[test]
 fn blue_green_switches_with_one_entry_in_each_direction() {
     let mut rig = Rig::ready(|spec| {
         blue_green(spec);

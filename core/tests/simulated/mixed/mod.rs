@@ -174,6 +174,19 @@ fn a_lost_volume_is_restored_on_a_host_that_the_group_has_added() {
     assert_eq!(play(scenario, Trace::Off).breaches, []);
 }
 
+#[test]
+fn a_manual_canary_ends_when_its_volume_is_lost() {
+    let scenario = "
+        cluster 2 seed=925325
+        file web replicas=2 canary=50% manual volume=files:/files
+        deploy app:1
+        run 3s
+        deploy app:4
+        run 14s
+        destroy n1";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }
