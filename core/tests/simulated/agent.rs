@@ -7,7 +7,8 @@ use std::time::Duration;
 use swarmlet_core::drain::NodeAck;
 use swarmlet_core::endpoints::{EndpointState, Table};
 use swarmlet_core::model::{
-    ContainerStatus, PortMode, Task, TaskId, TaskPort, TaskState, TaskStatus, Timestamp, Version,
+    ContainerStatus, HealthTest, PortMode, Task, TaskId, TaskPort, TaskState, TaskStatus,
+    Timestamp, Version,
 };
 
 use crate::options::seconds;
@@ -243,12 +244,19 @@ impl Container {
             (TaskState::Running, Behaviour::CompletesAfter(ms)) if now.0 >= self.since.0 + ms => {
                 self.enter(TaskState::Complete, now);
             }
-            (TaskState::Running, _) | (TaskState::Starting, Behaviour::NeverHealthy) => {}
+            (TaskState::Starting, Behaviour::NeverHealthy) if self.is_checked() => {}
+            (TaskState::Running, _) => {}
             (state, _) => {
                 let next = TaskState::ALL.into_iter().find(|&next| next > state);
                 self.enter(next.expect("running is not the last state"), now);
             }
         }
+    }
+
+    /// Loaders and runs disable the health check of their service.
+    fn is_checked(&self) -> bool {
+        let health = self.task.spec.containers[0].health.as_ref();
+        health.is_none_or(|check| check.test != HealthTest::Disabled)
     }
 
     fn enter(&mut self, state: TaskState, now: Timestamp) {

@@ -187,6 +187,16 @@ fn a_manual_canary_ends_when_its_volume_is_lost() {
     assert_eq!(play(scenario, Trace::Off).breaches, []);
 }
 
+#[test]
+fn a_dump_is_loaded_although_its_service_is_never_healthy() {
+    let scenario = "
+        cluster 2
+        file web volume=files:/files
+        deploy app:4 web:does=never-healthy
+        restore-dump files 15s";
+    assert_eq!(play(scenario, Trace::Off).breaches, []);
+}
+
 fn runs(usual: u64) -> u64 {
     std::env::var("MIXED_RUNS").map_or(usual, |runs| runs.parse().unwrap())
 }
