@@ -126,7 +126,8 @@ fn check_not_allowed(world: &World, way: Way, change: impl FnOnce(&mut Plan)) {
     let before = world.host2.report().totals.rejected;
     let mut changed = plan(HOST2, []);
     change(&mut changed);
-    // First, because it can be slow. Once its probes fail, host1 sends nothing that host2 could reject.
+    // After a failed probe, host1 would send nothing that host2 could reject.
+    let _pause = world.host1.pause_daemon();
     let mut arrivals = Capture::on(B1);
     world.host2.apply(changed);
     assert_eq!(way.connect().server, STACK);
@@ -165,7 +166,9 @@ fn a_host_speaks_only_for_its_own_containers() {
 fn a_host_that_has_left_reaches_nothing_with_the_key() {
     in_world(|world| {
         check_not_allowed(world, Way::Published, |plan| {
-            plan.peers.clear();
+            // Without any peer, host2 would take the program off its uplink, and count nothing.
+            let address = STRANGER.address;
+            plan.peers = vec![Peer { address }];
             plan.containers.retain(|container| container.host.is_none());
         });
     });

@@ -252,6 +252,16 @@ impl Host {
         self.call(|path| *path = None);
     }
 
+    /// The host sends no probes until the result is dropped.
+    pub(crate) fn pause_daemon(&self) -> mpsc::SyncSender<()> {
+        let (pause, wait) = mpsc::sync_channel(0);
+        let idle = Box::new(move |_: &mut Option<KernelPath>| wait.iter().for_each(drop));
+        self.calls.send(idle).unwrap();
+        // Without a buffer, this returns once the thread waits.
+        pause.send(()).unwrap();
+        pause
+    }
+
     pub(crate) fn apply(&self, plan: Plan) {
         self.call(move |path| path.as_mut().unwrap().apply(&plan).unwrap());
     }
