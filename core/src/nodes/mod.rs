@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod diagnosis;
+pub mod disk_space;
 pub mod divergence;
 pub mod hosts;
 pub mod leader;

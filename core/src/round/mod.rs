@@ -20,6 +20,7 @@
 //! | [`operations::errands`], [`evacuation::steps`](crate::evacuation::steps) | nodes that copy or rename data |
 //! | the copies of [`images`] | nodes that list or copy blobs |
 //! | [`seats`](crate::seats) | changes of Raft's voters, which are not in the state |
+//! | [`disk_space`](crate::disk_space) | the election of a successor; it decides while nothing can be written |
 //! | [`certificates::due`], [`notifications`](crate::notifications), [`notices::terminated`] | the authority, the user's URL, EC2 |
 
 mod deadline;

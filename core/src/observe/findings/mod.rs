@@ -3,7 +3,8 @@
 //!
 //! # Invariants
 //!
-//! - [`all`] reads only the state and the time, so every leader has the same list.
+//! - [`all`] reads only the state and the time, so every leader has the same list. Only [`of_full_disks`] is not in it,
+//!   because the state cannot record that nothing can be written.
 //! - A finding stays in the list until it is known to be over. Meanwhile its level may be [`FindingLevel::Unclear`]: a
 //!   lost node is unknown, or a service that was down is starting.
 //! - What also happens in a healthy cluster, such as the stop for a backup, is posted only if it lasts.
@@ -19,7 +20,7 @@ mod tests;
 use crate::certificates;
 use crate::model::{NodeId, Notifier, Timestamp};
 use crate::state::State;
-pub use nodes::of_problem;
+pub use nodes::{of_full_disks, of_problem};
 
 /// The kinds that other modules name. Receivers of notifications compare all kinds, so none may change.
 pub(super) const BACKUP: &str = "backup-failed";
@@ -28,6 +29,9 @@ pub(super) const NODE: &str = "node-lost";
 pub(super) const DISK: &str = "disk-full";
 pub(super) const NODE_PROBLEM: &str = "node-problem";
 const CERTIFICATE: &str = "certificate-failed";
+
+/// The subject of [`of_full_disks`]. That of a single disk has a host and a path.
+pub(super) const WHOLE_CLUSTER: &str = "cluster";
 
 /// An authority that misses a request or two is no news.
 const INTERRUPTIONS: u32 = 3;
@@ -105,7 +109,7 @@ impl FindingLevel {
 }
 
 impl Finding {
-    fn unclear(kind: &str, subject: &str) -> Self {
+    pub(super) fn unclear(kind: &str, subject: &str) -> Self {
         FindingLevel::Unclear
             .of("", "", "")
             .posted(kind, subject, None)

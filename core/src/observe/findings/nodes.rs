@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::FindingLevel::{Problem, Warning};
-use super::{CERTIFICATE, DISK, Finding, NODE, NODE_PROBLEM};
+use super::{CERTIFICATE, DISK, Finding, NODE, NODE_PROBLEM, WHOLE_CLUSTER};
+use crate::disk_space::FullDisks;
 use crate::model::{
     self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
+    Timestamp,
 };
 use crate::state::State;
 use crate::{diagnosis, liveness};
@@ -53,6 +55,13 @@ pub fn of_problem(at: &Place, problem: &model::Problem) -> Finding {
         } => found,
         _ => found.posted(NODE_PROBLEM, &format!("{host} {}", kind.name()), later),
     }
+}
+
+/// The finding for a cluster that cannot store changes.
+#[must_use]
+pub fn of_full_disks(disks: &FullDisks) -> Finding {
+    let found = Problem.of("cluster", disks.what(), &FullDisks::remedy());
+    found.posted(DISK, WHOLE_CLUSTER, Some(Timestamp(0)))
 }
 
 /// A node that was drained, has left or has announced its end is not posted.

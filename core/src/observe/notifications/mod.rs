@@ -8,9 +8,12 @@
 //! Each function changes a copy of the [`Notifier`], which the leader then writes to the log. The leader keeps nothing
 //! else, so its successor continues where it stopped. The failures are the [`findings`] of the state.
 //!
+//! The exception is a cluster that cannot write its log. For this one failure, each manager has a second record in memory:
+//! see [`observe_writes`].
+//!
 //! # Invariants
 //!
-//! - An attempt is in the log before it is made. No sequence of leaders exceeds the limits below.
+//! - An attempt is in the log before it is made, except for that failure. No sequence of leaders exceeds the limits below.
 //! - A failure that lasts is told once. Further failures of the same object are counted, and told after a quiet time.
 //! - The end of a failure is told after a pause, which doubles each time the object recovers. This bounds the messages
 //!   about an object that comes and goes. A new failure waits at most for that pause, and not at all once the end was told.
@@ -27,6 +30,7 @@
 //! | the leader dies between the POST and its record | the message comes a second time |
 //! | a leader is cut off | it cannot record an attempt, so it makes none |
 //! | the managers have no quorum | nothing is posted, and the pings end |
+//! | full disks stop all writes | each leader posts this once, and later its end, unless its daemon restarts; the pings end; other failures wait |
 //! | a hundred services fail at once | one message lists [`MAX_LISTED`] of them, and counts the others |
 //! | a backup of the cluster is restored | it brings its URL; failures that last may be told again |
 
@@ -37,8 +41,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::disk_space::FullDisks;
 use crate::events::Event;
-use crate::findings::{self, BACKUP, DISK, Finding, FindingLevel, JOB, NODE, NODE_PROBLEM};
+use crate::findings::{
+    self, BACKUP, DISK, Finding, FindingLevel, JOB, NODE, NODE_PROBLEM, WHOLE_CLUSTER,
+};
 use crate::model::{Content, Incident, Notifier, OperationKind, Timestamp, cut};
 use crate::rules::{RECOVERY, is_in_force};
 use crate::state::State;
@@ -86,6 +93,17 @@ pub struct Message {
     pub resolved: Vec<Incident>,
     /// See [`Notifier::lost`].
     pub lost: u32,
+}
+
+/// What a manager knows about the cluster's ability to write its log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WriteStatus {
+    /// There is a leader, and no disk stops it.
+    Works,
+    /// This manager leads, and is stuck.
+    Refused(FullDisks),
+    /// There is no leader, or another manager leads and is stuck. That manager posts the failure.
+    Unclear,
 }
 
 /// Changes the receiver. What was told to the earlier one is not repeated; what waits goes to the new one at once.
@@ -146,6 +164,28 @@ fn report(kind: &str, subject: &str, occurrence: impl ToString, text: String) ->
 pub fn observe(notifier: &mut Notifier, state: &State, events: &[Event], now: Timestamp) {
     let mut found = findings::all(state, now);
     found.extend(deployments::failed(state, events, notifier.since, now));
+    track(notifier, state, found, now);
+}
+
+/// Records that writes have stopped or work again, in a record that has nothing else and never enters the log.
+///
+/// Call it on every manager: the one that has posted the failure also posts its end, even if it has handed over meanwhile.
+pub fn observe_writes(
+    notifier: &mut Notifier,
+    state: &State,
+    status: &WriteStatus,
+    now: Timestamp,
+) {
+    let found = match status {
+        WriteStatus::Works => None,
+        WriteStatus::Refused(disks) => Some(findings::of_full_disks(disks)),
+        WriteStatus::Unclear => Some(Finding::unclear(DISK, WHOLE_CLUSTER)),
+    };
+    track(notifier, state, Vec::from_iter(found), now);
+}
+
+/// Ends the incidents that have no finding any more, and notes the new findings.
+fn track(notifier: &mut Notifier, state: &State, mut found: Vec<Finding>, now: Timestamp) {
     notifier.incidents.retain_mut(|incident| {
         let lasts = found.iter().any(|it| sustains(it, incident));
         let has_end = ![RESTORE, MOVE, DEPLOYMENT].contains(&&*incident.kind);

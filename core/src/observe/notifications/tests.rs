@@ -400,3 +400,35 @@ fn a_failed_move_is_no_failed_backup() {
     assert_eq!(moved.kind, "move-failed");
     assert_eq!(moved.text, "move of volume data failed: no space");
 }
+
+#[test]
+fn stopped_writes_and_their_end_are_told_once_without_the_log() {
+    let mut it = Watched::new();
+    let mut unstored = Notifier::default();
+    set_url(&mut unstored, "https://example.com/secret", it.world.now);
+    let refused = WriteStatus::Refused(FullDisks::of(&it.world.state, &[1]));
+    for (status, seconds) in [
+        // A follower of a stuck leader posts nothing.
+        (WriteStatus::Unclear, 50),
+        (WriteStatus::Works, 50),
+        (refused.clone(), 10_000),
+        (WriteStatus::Unclear, 100),
+        (refused, 100),
+        (WriteStatus::Works, 10_000),
+    ] {
+        for _ in 0..seconds {
+            let now = it.world.now;
+            observe_writes(&mut unstored, &it.world.state, &status, now);
+            if let Some(message) = begin(&mut unstored, now) {
+                end(&mut unstored, &message, Ok(()), now);
+                it.posted.push((now.since(it.start).as_secs(), message));
+            }
+            it.world.pass(Duration::from_secs(1));
+        }
+    }
+    assert_eq!(
+        it.told(),
+        ["disk-full cluster x1", "disk-full cluster ended"]
+    );
+    assert_eq!(it.seconds(), [103, 10_310]);
+}
