@@ -4,6 +4,7 @@ pub mod clock;
 pub mod diagnosis;
 pub mod disk_space;
 pub mod divergence;
+pub mod engine_restart;
 pub mod hosts;
 pub mod leader;
 pub mod liveness;
