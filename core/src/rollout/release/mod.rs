@@ -38,7 +38,7 @@
 //! | a node is cut off from the managers | it keeps its last shares. Its counts belong to their round, and to no later one. |
 //! | the host of a task is lost | the task is replaced with its version. Unanswered connects do not count. |
 //! | a new task fails at its start, or does not become ready | rollback, for every failure action |
-//! | the replacement of a new task does not start | rollback at the progress deadline, also before a manual promotion |
+//! | the replacement of a new task does not start, or a new task does not listen | rollback at the progress deadline, also before a manual promotion |
 //! | the rollback is refused | the update pauses, and the new tasks stop |
 //! | no requests arrive | the release is promoted after the bake time, with a warning |
 //! | another update begins | its tasks replace the new ones, and are compared with the same old ones |
@@ -64,7 +64,7 @@ use crate::model::{
     LbPolicy, Promotion, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Service, ServiceId,
     Task, TaskState, Timestamp, UpdateState, UpdateStatus, Version,
 };
-use crate::orchestrator::side_by_side::ready_slots;
+use crate::orchestrator::side_by_side::{lacks_ports, ready_slots};
 use crate::rules;
 use crate::state::State;
 
@@ -316,12 +316,13 @@ impl<'a> Case<'a> {
         ))
     }
 
-    /// A person has any time to promote. A new task that prevents it has the progress deadline to start.
+    /// A person has any time to promote. A new task that prevents it has the progress deadline to start and to listen.
     fn wait_for_promotion(&self) -> Next {
-        let unstarted = self
+        let lacks_ports = lacks_ports(self.state, self.service, self.now);
+        let awaited = self
             .new_tasks()
-            .filter(|task| task.status.state < TaskState::Running);
-        match unstarted.map(|task| self.now.since(task.created_at)).max() {
+            .filter(|task| task.status.state < TaskState::Running || lacks_ports(task));
+        match awaited.map(|task| self.now.since(task.created_at)).max() {
             Some(waited) if !self.is_ready() => {
                 self.wait_for_tasks(self.age().saturating_sub(waited))
             }

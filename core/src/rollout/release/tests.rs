@@ -297,6 +297,57 @@ fn a_manual_release_ends_if_its_tasks_cannot_be_replaced() {
 }
 
 #[test]
+fn a_manual_release_ends_if_a_new_task_never_listens() {
+    // Only tasks of the new version that have just been created may be closed.
+    let probe = |rig: &mut Rig, closed_in_new: &[u16]| {
+        for task in rig.world.members() {
+            let is_new =
+                task.spec.containers[0].image == "2" && rig.world.now.since(task.created_at) < BAKE;
+            if task.status.state == TaskState::Running {
+                let closed = if is_new { closed_in_new } else { &[] };
+                rig.world.probe(&task.id, closed);
+            }
+        }
+    };
+    for kind in [canary, blue_green] {
+        for (is_replacement, listens) in [(false, false), (true, false), (true, true)] {
+            let mut rig = Rig::new(|spec| {
+                kind(spec);
+                spec.release.promote = Some(Promotion::Manual);
+            });
+            if is_replacement {
+                rig.run(8);
+                rig.world.pass(Duration::from_secs(86_400));
+                let mut members = rig.world.members().into_iter();
+                let new = members.find(|task| task.spec.containers[0].image == "2");
+                rig.world.report(&new.unwrap().id, TaskState::Failed);
+            }
+            for _ in 0..4 {
+                rig.run(1);
+                probe(&mut rig, &[80]);
+            }
+            let waiting = rig.phase();
+            assert_eq!(waiting == Some(ReleasePhase::Starting), !is_replacement);
+            rig.run(10);
+            assert_eq!(rig.phase(), waiting);
+            assert!(matches!(rig.promote(), Err(NoPromotion::NotReady(_))));
+            if listens {
+                probe(&mut rig, &[]);
+            }
+            rig.world
+                .pass(rig.service().spec.update.progress_deadline());
+            rig.run(10);
+            if listens {
+                assert_eq!(rig.phase(), waiting);
+                assert_eq!(rig.promote(), Ok(true));
+            } else {
+                assert_eq!(rig.phase(), Some(ReleasePhase::Withdrawn), "{waiting:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn blue_green_switches_with_one_entry_in_each_direction() {
     let mut rig = Rig::ready(|spec| {
         blue_green(spec);

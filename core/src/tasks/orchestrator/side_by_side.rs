@@ -74,19 +74,31 @@ pub(super) fn reconcile(
 
 /// The number of slots whose new task is healthy, has run for the monitor time, and has opened the ports of the old tasks.
 pub(crate) fn ready_slots(state: &State, service: &Service, now: Timestamp) -> usize {
-    let expected = ports::expected(state, service, now);
-    let must_answer = ports::old_task_answers(state, service);
+    let lacks_ports = lacks_ports(state, service, now);
     let is_ready = |task: &Task| {
         let node = task.node.as_ref().and_then(|id| state.node(id));
         !service.is_outdated(task)
             && node.is_some_and(|node| node.status.state == NodeState::Ready)
             && slot::is_steady(service, task, now)
-            && ports::deadline(task, &expected).is_none_or(|deadline| deadline <= now)
-            && !(must_answer && ports::is_deaf(task))
+            && !lacks_ports(task)
     };
     let slots = slot::of(state, &service.id);
     let ready = slots.values().filter(|slot| slot.members().any(is_ready));
     ready.count()
+}
+
+/// Returns a test for new tasks that run, but are not ready because they have not opened the ports of the old tasks.
+pub(crate) fn lacks_ports(
+    state: &State,
+    service: &Service,
+    now: Timestamp,
+) -> impl Fn(&Task) -> bool {
+    let expected = ports::expected(state, service, now);
+    let must_answer = ports::old_task_answers(state, service);
+    move |task| {
+        ports::deadline(task, &expected).is_some_and(|deadline| deadline > now)
+            || (must_answer && ports::is_deaf(task))
+    }
 }
 
 impl<'a> Side<'a> {
