@@ -1,10 +1,66 @@
 //! Decides whether an external load balancer should send clients to this node.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use swarmlet_core::model::Availability;
+use swarmlet_lb::status::{EndpointCondition, ListenerStatus};
 use swarmlet_lb::table::Protocol;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
 
 use crate::balancer::Condition;
 use crate::view::{Phase, Views};
+
+/// How long the page waits for the balancer's status. Load balancers allow a second or more for the whole check.
+const STATUS_DEADLINE: Duration = Duration::from_millis(200);
+
+/// How long that status is used. The page has no authentication, and the status of a large table is expensive.
+const STATUS_LIFE: Duration = Duration::from_secs(1);
+
+/// The published ports with tasks that this host cannot reach. They do not change the status of the page: the task's
+/// host may be at fault, and all other hosts would then be taken out together. Clones share the last result.
+#[derive(Clone, Default)]
+pub(crate) struct UnreachablePorts(Arc<Mutex<Option<PortLines>>>);
+
+struct PortLines {
+    at: Instant,
+    lines: Vec<String>,
+}
+
+impl UnreachablePorts {
+    /// A line for each port and service.
+    pub(crate) async fn lines(&self, phase: &Phase) -> Vec<String> {
+        let Some(active) = phase.active() else {
+            return Vec::new();
+        };
+        let mut last = self.0.lock().await;
+        if let Some(last) = last.as_ref().filter(|last| last.at.elapsed() < STATUS_LIFE) {
+            return last.lines.clone();
+        }
+        let generations = timeout(STATUS_DEADLINE, active.balancer.generations()).await;
+        let listening = generations.iter().flatten().take(1);
+        let listeners = listening.flat_map(|status| &status.listeners);
+        let mut lines: Vec<String> = listeners.filter_map(unreachable_tasks).collect();
+        // A service may have several routes on a port.
+        lines.dedup();
+        let at = Instant::now();
+        last.insert(PortLines { at, lines }).lines.clone()
+    }
+}
+
+fn unreachable_tasks(listener: &ListenerStatus) -> Option<String> {
+    let count = |condition| {
+        let endpoints = listener.endpoints.iter();
+        endpoints.filter(|task| task.condition == condition).count()
+    };
+    let ejected = count(EndpointCondition::Ejected);
+    let all = ejected + count(EndpointCondition::Ready);
+    let (port, service) = (listener.listen, &listener.service);
+    (ejected > 0).then(|| {
+        format!("port {port}: this host cannot reach {ejected} of {all} tasks of service {service}")
+    })
+}
 
 /// `Ok` while the node can forward; otherwise every reason why it cannot.
 pub(crate) fn health(views: &Views) -> Result<(), Vec<String>> {

@@ -8,7 +8,7 @@ use swarmlet_lb::pages::{self, Answer, Pages};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::health::{health, warnings};
+use crate::health::{UnreachablePorts, health, warnings};
 use crate::metrics;
 use crate::view::Views;
 
@@ -26,21 +26,27 @@ pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener> {
 
 /// Serves the pages until `end`.
 pub(crate) async fn serve(listener: TcpListener, views: Views, end: CancellationToken) {
+    let unreachable = UnreachablePorts::default();
     // Responses in progress do not delay the shutdown.
-    end.run_until_cancelled(pages::serve(listener, Node(views)))
+    end.run_until_cancelled(pages::serve(listener, Node { views, unreachable }))
         .await;
 }
 
 #[derive(Clone)]
-struct Node(Views);
+struct Node {
+    views: Views,
+    unreachable: UnreachablePorts,
+}
 
 impl Pages for Node {
     async fn page(&self, path: &str) -> Option<Answer> {
-        let phase = self.0.now();
+        let phase = self.views.now();
         match path {
             "/healthz" => {
-                let reasons = health(&self.0).err().unwrap_or_default();
-                Some(Answer::health(&reasons, &warnings(&phase)))
+                let mut warnings = warnings(&phase);
+                warnings.extend(self.unreachable.lines(&phase).await);
+                let reasons = health(&self.views).err().unwrap_or_default();
+                Some(Answer::health(&reasons, &warnings))
             }
             "/metrics" => Some(Answer::metrics(&metrics::page(&phase).await)),
             _ => None,

@@ -431,7 +431,7 @@ fn processes_of(dir: &str) -> Vec<i32> {
 }
 
 /// Those that one of these has started.
-fn children_of(parents: &[i32]) -> Vec<i32> {
+pub(crate) fn children_of(parents: &[i32]) -> Vec<i32> {
     let parent = |pid: i32| -> Option<i32> {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;

@@ -4,6 +4,7 @@ mod crashes;
 mod doctor;
 mod membership;
 mod obstacles;
+mod outages;
 mod supervisor;
 
 use std::collections::BTreeSet;

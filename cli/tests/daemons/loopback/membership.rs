@@ -11,7 +11,7 @@ fn entries(cluster: &Cluster) -> usize {
 }
 
 /// Processes that run tasks of a node.
-fn tasks(cluster: &Cluster, node: usize) -> Vec<i32> {
+pub(super) fn tasks(cluster: &Cluster, node: usize) -> Vec<i32> {
     let mut found = cluster.processes(node);
     found.retain(|pid| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
