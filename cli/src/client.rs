@@ -37,6 +37,13 @@ use crate::waiting::{self, Wait};
 /// a write without a quorum after 2 s, so a longer wait would not help.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(15);
 
+/// How long a stream may be silent before the daemon is asked whether it still responds.
+const PROBE_AFTER: Duration = Duration::from_secs(5);
+
+/// Deadline for that question on another machine. `ssh` ends a lost connection within 40 s, and the stream then
+/// continues through another host.
+const REMOTE_PROBE_DEADLINE: Duration = Duration::from_secs(45);
+
 /// How long a request is repeated: elections take 2 s, a restart of the daemon 10 s.
 const REPEAT_FOR: Duration = Duration::from_secs(30);
 const REPEAT_PAUSE: Duration = Duration::from_millis(250);
@@ -76,6 +83,12 @@ pub(crate) enum ClientError {
     /// The daemon is running but does not answer.
     #[error("the daemon did not respond within {} seconds; the outcome is unknown", .0.as_secs())]
     Deadline(Duration),
+    /// The daemon neither continues a stream nor answers a request.
+    #[error(
+        "the daemon has not responded for {} seconds: run `swarmlet doctor` on its host",
+        .0.as_secs()
+    )]
+    Hangs(Duration),
     /// The connection broke during the request.
     #[error("the connection to the daemon broke ({0}); the outcome is unknown")]
     Broken(String),
@@ -102,6 +115,7 @@ pub(crate) enum ClientError {
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     channel: Channel,
+    probe_deadline: Duration,
 }
 
 impl Client {
@@ -116,6 +130,7 @@ impl Client {
         match tokio::net::UnixStream::connect(socket).await {
             Ok(_) => Ok(Self {
                 channel: swarmlet_proto::transport::unix_channel(socket),
+                probe_deadline: REQUEST_DEADLINE,
             }),
             Err(error) => Err(match error.kind() {
                 ErrorKind::NotFound | ErrorKind::ConnectionRefused => ClientError::NoDaemon(path),
@@ -127,7 +142,45 @@ impl Client {
 
     /// Uses a channel to the daemon of another machine.
     pub(crate) fn over(channel: Channel) -> Self {
-        Self { channel }
+        Self {
+            channel,
+            probe_deadline: REMOTE_PROBE_DEADLINE,
+        }
+    }
+
+    /// Waits for the next message of a stream, which may be quiet for any time.
+    ///
+    /// # Errors
+    /// [`ClientError::Hangs`] if the daemon answers no other request either.
+    pub(crate) async fn unless_hanging<T>(
+        &self,
+        message: impl Future<Output = T>,
+    ) -> Result<T, ClientError> {
+        tokio::select! {
+            biased;
+            message = message => Ok(message),
+            () = self.hangs() => Err(ClientError::Hangs(self.probe_deadline)),
+        }
+    }
+
+    /// Resolves once the daemon has left a request without any answer.
+    async fn hangs(&self) {
+        loop {
+            tokio::time::sleep(PROBE_AFTER).await;
+            let _wait = Wait::at_most(self.probe_deadline, "an answer of the daemon");
+            // One long timer would expire while this process is suspended, as by Ctrl-Z.
+            let deadline = async {
+                for _ in 0..self.probe_deadline.as_secs() {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            };
+            // Viewers may also make this request. If the connection is broken, the stream reports that itself.
+            let mut local = self.local();
+            tokio::select! {
+                _ = local.info(v1::InfoRequest {}) => {}
+                () = deadline => return,
+            }
+        }
     }
 
     /// Client for requests about stored images.

@@ -8,13 +8,15 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
 use tonic::{Status, Streaming};
 
-use crate::client::{ClientError, call, status_error};
+use crate::client::{Client, ClientError, call, status_error};
 use crate::reconnect::reconnect;
 use crate::remote::Target;
 
 /// A stream of events that survives interruptions.
 pub(crate) struct EventStream {
     target: Target,
+    /// The connection of the stream.
+    client: Client,
     /// The request with which the stream continues.
     request: v1::ReadEventsRequest,
     stream: Streaming<v1::ReadEventsResponse>,
@@ -42,6 +44,7 @@ impl EventStream {
         let stream = call(client.events().read_events(request)).await?;
         Ok(Self {
             target,
+            client,
             request,
             stream,
         })
@@ -50,10 +53,11 @@ impl EventStream {
     /// The next events; `None` after the last one, unless the stream follows.
     ///
     /// # Errors
-    /// [`Ended`] if the daemon refuses to continue, or cannot be reached for a minute.
+    /// [`Ended`] if the daemon hangs, refuses to continue, or cannot be reached for a minute.
     pub(crate) async fn next(&mut self) -> Result<Option<v1::ReadEventsResponse>, Ended> {
         loop {
-            let error = match self.stream.message().await {
+            let next = self.client.unless_hanging(self.stream.message()).await;
+            let error = match next.map_err(|error| self.ended(error))? {
                 Ok(Some(message)) => {
                     self.request.begin = Some(Begin::After(message.cursor));
                     return Ok(Some(message));
@@ -69,19 +73,20 @@ impl EventStream {
     async fn resume(&mut self, error: Status) -> Result<(), Ended> {
         let (target, request) = (&self.target, self.request);
         let open = || async move {
-            match target.connect().await {
-                Ok(client) => client.events().read_events(request).await,
-                Err(error) => Err(Status::unavailable(format!("{error:#}"))),
-            }
+            let client = target.connect().await;
+            let client = client.map_err(|error| Status::unavailable(format!("{error:#}")))?;
+            let response = client.events().read_events(request).await?;
+            Ok((client, response.into_inner()))
         };
-        let response = reconnect(error, open).await.map_err(|status| {
-            let error = status_error(&status);
-            match request.begin {
-                Some(Begin::After(cursor)) => Ended::After { error, cursor },
-                _ => Ended::AtOnce(error),
-            }
-        })?;
-        self.stream = response.into_inner();
+        let opened = reconnect(error, open).await;
+        (self.client, self.stream) = opened.map_err(|status| self.ended(status_error(&status)))?;
         Ok(())
+    }
+
+    fn ended(&self, error: ClientError) -> Ended {
+        match self.request.begin {
+            Some(Begin::After(cursor)) => Ended::After { error, cursor },
+            _ => Ended::AtOnce(error),
+        }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
+use crate::client::ClientError;
 use crate::waiting::Wait;
 
 /// How long to try to connect again. A daemon restarts within seconds, even if its log is long.
@@ -25,9 +26,11 @@ pub(crate) async fn reconnect<T, F: Future<Output = Result<T, Status>>>(
     let end = Instant::now() + PATIENCE;
     while is_passing(&error) && Instant::now() < end {
         sleep(PAUSE).await;
-        match open().await {
-            Ok(stream) => return Ok(stream),
-            Err(status) => error = status,
+        // The socket of a daemon that hangs still accepts connections.
+        match timeout(PATIENCE, open()).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(status)) => error = status,
+            Err(_) => error = Status::unavailable(ClientError::Hangs(PATIENCE).to_string()),
         }
     }
     Err(error)
@@ -43,4 +46,17 @@ fn is_passing(status: &Status) -> bool {
         Code::Unimplemented,
     ];
     !lasting.contains(&status.code())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_daemon_that_hangs_after_its_restart_is_given_up() {
+        let hangs = std::future::pending::<Result<(), Status>>;
+        let error = reconnect(Status::unavailable("broken"), hangs).await;
+        let text = error.unwrap_err().message().to_owned();
+        assert!(text.contains("not responded for 60 seconds"), "{text}");
+    }
 }

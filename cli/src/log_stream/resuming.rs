@@ -56,10 +56,10 @@ impl LogStream {
     /// `None` at the end of the log.
     ///
     /// # Errors
-    /// The log breaks off. A followed log fails only if it cannot be continued for a minute.
+    /// The log breaks off, or the daemon hangs. A followed log breaks off only if it cannot be continued for a minute.
     pub(crate) async fn message(&mut self) -> Result<Option<v1::ReadLogsResponse>, ClientError> {
         loop {
-            let error = match self.messages.message().await {
+            let error = match self.client.unless_hanging(self.messages.message()).await? {
                 Ok(mut message) => {
                     if let Some(Kind::Lines(found)) =
                         message.as_mut().and_then(|it| it.kind.as_mut())

@@ -353,6 +353,30 @@ fn following_loses_and_repeats_no_line_when_the_daemon_restarts() {
 }
 
 #[test]
+fn slow_following_gives_up_on_a_daemon_that_hangs_and_not_on_a_quiet_one() {
+    let [(quiet, waiting), (paused, ending)] = [(); 2].map(|()| {
+        let cluster = Cluster::with_workers(0);
+        create(&cluster, "ng", "1", "echo here; exec sleep 600");
+        let log = Following::start(&cluster, 0, &["service", "logs", "-f", "ng"]);
+        log.waits_for("here");
+        let events = Following::start(&cluster, 0, &["events", "-f", "--since=1h"]);
+        events.waits_for("ng");
+        (cluster, [log, events])
+    });
+    paused.signal(paused.pid(0, "daemon.pid"), rustix::process::Signal::STOP);
+    for (follow, advice) in ending.into_iter().zip(["doctor", "use --since"]) {
+        let error = follow.waits_for("the daemon has not responded for 15 seconds");
+        assert!(error.contains(advice), "{error}");
+        assert_eq!(follow.ends(), Some(1));
+    }
+    // The other streams have been silent for longer.
+    quiet.ok(0, &["service", "scale", "ng=2"]);
+    let [log, events] = waiting;
+    log.waits_for("here");
+    events.waits_for("ng.2");
+}
+
+#[test]
 fn a_node_that_is_away_gives_a_partial_result_at_once() {
     let cluster = three();
     create(&cluster, "ng", "3", "echo here; exec sleep 600");
