@@ -108,10 +108,14 @@ pub(super) fn raise_schema(state: &mut State, change: Change, schema: u32) -> Ou
     if let Some(reason) = behind {
         return Err(Rejection::Schema { schema, reason });
     }
+    let was_early = cluster.schema < crate::rules::AGREEING_STAMPS;
     cluster.schema = schema;
     cluster.version = change.index;
     let mut changed = vec![Changed::Cluster];
     changed.extend(super::gate::close_earlier(state, change));
+    if was_early {
+        changed.extend(super::volume_report::end_doubts(state, change));
+    }
     Ok(changed)
 }
 

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::{Change, Outcome, Rejection, task, volume_report};
 use crate::changed::Changed;
-use crate::model::{BackupNote, Node, NodeId, Task, TaskId, TaskState, Timestamp, Volume};
+use crate::model::{
+    BackupNote, Node, NodeId, ReportedVolume, Task, TaskId, TaskState, Timestamp, Volume,
+};
 use crate::rules::volume::user;
-use crate::rules::{RECOVERY, is_in_force};
+use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force};
 use crate::state::State;
 
 /// Records that the node of a task has the data of its volumes, except for those that already have a node.
@@ -101,6 +103,29 @@ pub(super) fn give(
         changed.extend(edited.unwrap_or_default());
     }
     changed
+}
+
+/// [Gives](give) a volume to the copy that tasks have used so far. The record keeps its time even if the host has joined
+/// again, so that stamps can still be compared with it.
+pub(super) fn confirm(
+    state: &mut State,
+    change: Change,
+    node: &NodeId,
+    copy: &ReportedVolume,
+) -> Vec<Changed> {
+    let since = state.volume(&copy.name).map(|volume| volume.created_at);
+    let changed = give(state, change, &copy.name, node, &copy.identity);
+    if let Some(since) = since.filter(|_| is_in_force(state, AGREEING_STAMPS)) {
+        set_created_at(state, &copy.name, since);
+    }
+    changed
+}
+
+/// Changes the time of a record, right after it was [given](give) to a node.
+pub(super) fn set_created_at(state: &mut State, name: &str, at: Timestamp) {
+    if let Some(volume) = state.volumes.get_mut(name) {
+        Arc::make_mut(volume).created_at = at;
+    }
 }
 
 /// Records which data a volume has, right after it was [given](give) to a node.

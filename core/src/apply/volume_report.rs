@@ -10,7 +10,7 @@ use crate::model::{
     NodeId, NodeVolumes, ReportedVolume, Timestamp, Volume, VolumeCopy, VolumeRemoval, VolumeReport,
 };
 use crate::rules::volume::{agree, heir, newest_stamp};
-use crate::rules::{RECOVERY, is_in_force};
+use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force, stamps};
 use crate::state::State;
 
 /// For how long after a restore a new node may be a host that joins again: old managers must, and so must hosts that
@@ -32,6 +32,15 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
         copy.stamp.is_none() || !is_same(before.and_then(|it| it.get(&copy.name)), Some(copy))
     };
     let new: Vec<&ReportedVolume> = report.present.iter().filter(is_new).collect();
+    // Only a new stamp can end a doubt. The removal of the node whose copy has caused it must not.
+    let is_evidence = |copy: &&ReportedVolume| {
+        let old = before.and_then(|it| it.get(&copy.name));
+        let stamp = copy.stamp.as_ref().zip(state.volume(&copy.name));
+        stamp.is_some_and(|(stamp, volume)| {
+            stamp.since > volume.created_at || old.is_some_and(|old| old.stamp != copy.stamp)
+        })
+    };
+    let evidence: Vec<&ReportedVolume> = report.present.iter().filter(is_evidence).collect();
     let mut changed = Vec::new();
     if before != Some(&after) {
         state.node_volumes.insert(node.clone(), Arc::new(after));
@@ -43,25 +52,86 @@ pub(super) fn report(state: &mut State, change: Change, report: &VolumeReport) -
     }
     let is_recent = incarnation > 0 && change.at < Timestamp(incarnation).after(REJOIN_WITHIN);
     if was_restored || (is_first && is_recent) {
-        changed.extend(doubt_sources(state, change, node, &new));
-        let copies = state
-            .node_volumes(node)
+        let trusts_stamps = is_in_force(state, AGREEING_STAMPS);
+        let (stamped, unstamped): (Vec<_>, Vec<_>) = new
             .into_iter()
-            .flat_map(|it| &it.volumes);
-        for copy in Vec::from_iter(copies.filter(|it| it.stamp.is_some()).cloned()) {
-            // A backup may have taken the place of this copy, because its node was late.
-            let is_superseded = |it: &Volume| it.created_at.0 >= incarnation && it.node != *node;
-            let is_late = was_restored
-                && copy.is_stamped_as_used()
-                && state.volume(&copy.name).is_some_and(is_superseded);
-            changed.extend(match is_late {
-                true => doubt(state, change, &copy.name),
-                false => doubt_overtaken(state, change, &copy.name),
-            });
-        }
+            .partition(|copy| trusts_stamps && copy.stamp.is_some());
+        changed.extend(doubt_sources(state, change, node, &unstamped));
+        changed.extend(doubt_by_stamps(state, change, node, was_restored));
+        give_up_outdated(state, node, &stamped);
+    }
+    for copy in evidence {
+        changed.extend(end_doubt(state, change, &copy.name));
     }
     changed.extend(adopt(state, change));
     Ok(changed)
+}
+
+/// Compares the stamps of a node's first report after a restore with the records.
+fn doubt_by_stamps(
+    state: &mut State,
+    change: Change,
+    node: &NodeId,
+    was_restored: bool,
+) -> Vec<Changed> {
+    let incarnation = state.cluster().map_or(0, |cluster| cluster.incarnation);
+    let copies = state
+        .node_volumes(node)
+        .into_iter()
+        .flat_map(|it| &it.volumes);
+    let mut changed = Vec::new();
+    for copy in Vec::from_iter(copies.filter(|it| it.stamp.is_some()).cloned()) {
+        // A backup may have taken the place of this copy, because its node was late.
+        let is_superseded = |volume: &Volume| {
+            if is_in_force(state, AGREEING_STAMPS) {
+                // A record in doubt has no identity with which a stamp could agree.
+                return !volume.is_lost() && stamps::is_rival(state, volume, &copy);
+            }
+            was_restored && copy.is_stamped_as_used() && volume.created_at.0 >= incarnation
+        };
+        let elsewhere = state.volume(&copy.name).filter(|it| it.node != *node);
+        changed.extend(if elsewhere.is_some_and(is_superseded) {
+            doubt(state, change, &copy.name)
+        } else {
+            doubt_overtaken(state, change, &copy.name)
+        });
+    }
+    changed
+}
+
+/// A move gives its source up, but that mark ends with the source's node. Without it, the copy of a host that joins
+/// again would count as newer than a backup.
+fn give_up_outdated(state: &mut State, node: &NodeId, copies: &[&ReportedVolume]) {
+    for copy in copies {
+        let elsewhere = state.volume(&copy.name).filter(|it| it.node != *node);
+        if elsewhere.is_some_and(|volume| stamps::is_outdated(volume, copy))
+            && let Some(list) = state.node_volumes.get_mut(node)
+        {
+            mark_given_up(Arc::make_mut(list), &copy.name);
+        }
+    }
+}
+
+/// Ends the doubts that an earlier schema has left although the stamps agree.
+pub(super) fn end_doubts(state: &mut State, change: Change) -> Vec<Changed> {
+    let names = Vec::from_iter(state.volumes().map(|volume| volume.name.clone()));
+    let end = |name: String| end_doubt(state, change, &name);
+    names.into_iter().flat_map(end).collect()
+}
+
+fn end_doubt(state: &mut State, change: Change, name: &str) -> Vec<Changed> {
+    let volume = state
+        .volume(name)
+        .filter(|_| is_in_force(state, AGREEING_STAMPS));
+    let Some((node, copy)) = volume.and_then(|it| stamps::agreed_copy(state, it)) else {
+        return Vec::new();
+    };
+    let (node, copy) = (node.id.clone(), copy.clone());
+    let changed = volume::confirm(state, change, &node, &copy);
+    if let Some(data) = copy.stamp.and_then(|stamp| stamp.data) {
+        volume::set_data(state, name, data);
+    }
+    changed
 }
 
 /// Lets a user choose the copy of each volume that a node got after the backup. It was probably moved there, so the
@@ -199,9 +269,8 @@ pub(super) fn adopt(state: &mut State, change: Change) -> Vec<Changed> {
     let found: Vec<_> = heirs
         .map(|(node, copy)| (node.id.clone(), copy.clone()))
         .collect();
-    let give = |(node, copy): (NodeId, ReportedVolume)| {
-        volume::give(state, change, &copy.name, &node, &copy.identity)
-    };
+    let give =
+        |(node, copy): (NodeId, ReportedVolume)| volume::confirm(state, change, &node, &copy);
     found.into_iter().flat_map(give).collect()
 }
 
@@ -221,10 +290,30 @@ pub(super) fn choose(state: &mut State, change: Change, copy: &VolumeCopy) -> Ou
         {
             return Ok(Vec::new());
         }
+    }
+    let found = state.node(node).zip(list.get(name));
+    let found = found.filter(|_| is_in_force(state, AGREEING_STAMPS));
+    let stamped = found.and_then(|(node, copy)| stamps::own_stamp(node, copy)?.data);
+    let record = state.volume(name);
+    if let Some((volume, (home, copy))) = record.zip(found)
+        && stamps::is_current(state, volume, home, copy)
+    {
+        // Tasks that run have this copy already, unless they belong to the earlier node of its host.
+        if volume.node != *node {
+            volume::check_unused(state, volume)?;
+        }
+        let data = stamped.unwrap_or(volume.data());
+        let (since, copy) = (stamps::after_known_stamps(state, volume), copy.clone());
+        let changed = volume::confirm(state, change, node, &copy);
+        volume::set_created_at(state, name, since);
+        volume::set_data(state, name, data);
+        return Ok(changed);
+    }
+    if let Some(volume) = record {
         volume::check_unused(state, volume)?;
     }
     let changed = volume::give(state, change, name, node, identity);
-    volume::set_data(state, name, change.at);
+    volume::set_data(state, name, stamped.unwrap_or(change.at));
     Ok(changed)
 }
 

@@ -242,7 +242,13 @@ pub(super) fn volumes(before: &State, after: &State) -> Result<(), Violation> {
         let old = before.volume(&volume.name);
         let versions = (old.map(|v| v.version), volume.version);
         version("volume", &volume.name, (old, volume), versions, after)?;
-        let stays = old.is_none_or(|old| old.node == volume.node);
+        let stays = old.is_none_or(|old| {
+            let has_rejoined = old.hostname == volume.hostname
+                && after
+                    .node(&volume.node)
+                    .is_some_and(|it| it.description.hostname == volume.hostname);
+            old.node == volume.node || has_rejoined
+        });
         ensure(stays || volume.created_at == after.time(), || {
             format!("volume {} moved to node {}", volume.name, volume.node)
         })?;

@@ -53,8 +53,13 @@ impl Volume {
     /// volume has it.
     pub const LOST: &str = "lost";
 
+    /// Whether it has the identity [`LOST`](Self::LOST).
+    pub(crate) fn is_lost(&self) -> bool {
+        self.identity.as_deref() == Some(Self::LOST)
+    }
+
     /// Names its data by the time at which that began. A move continues the data, and so does the restore of one of its
-    /// backups. Starting empty, choosing another copy and restoring anything else begin other data.
+    /// backups. Starting empty, choosing an outdated copy and restoring anything else begin other data.
     #[must_use]
     pub fn data(&self) -> Timestamp {
         self.data_since.unwrap_or(self.created_at)

@@ -32,6 +32,8 @@ pub struct VolumeStamp {
     pub identity: String,
     /// Its host. The identifier of a node changes when the host joins again.
     pub hostname: String,
+    /// The [data](super::Volume::data) of that copy; `None` before version 0.4.
+    pub data: Option<Timestamp>,
 }
 
 impl ReportedVolume {

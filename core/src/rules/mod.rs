@@ -28,6 +28,7 @@ pub(crate) mod release;
 mod run;
 pub(crate) mod slot;
 pub(crate) mod sole_writer;
+pub(crate) mod stamps;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -43,6 +44,9 @@ pub(crate) const GATES: u32 = 3;
 
 /// The schema in which the records of volumes name their data and their last backup.
 pub(crate) const RECOVERY: u32 = 3;
+
+/// The schema in which stamps that agree end the doubt about a volume, and name its data.
+pub(crate) const AGREEING_STAMPS: u32 = 4;
 
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {

@@ -105,6 +105,8 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[140, 490]),
     (3, &[5, 490]),
     (3, &[100, 3, 490]),
+    // node_volumes.volumes.stamp.data
+    (4, &[100, 3, 490, 4]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

@@ -21,7 +21,7 @@ record!(ReportedVolume {
     is_shared,
     stamp
 });
-record!(VolumeStamp { identity, hostname; since = since_ms });
+record!(VolumeStamp { identity, hostname; since = since_ms, data = data_ms });
 nested!(VolumeStamp);
 record!(VolumeRemoval {
     name,

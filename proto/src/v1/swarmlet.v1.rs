@@ -7987,6 +7987,8 @@ pub struct VolumeStamp {
     pub identity: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub hostname: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "4")]
+    pub data_ms: ::core::option::Option<u64>,
 }
 /// What the state contains about the volumes of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]

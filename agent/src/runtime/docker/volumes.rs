@@ -333,6 +333,7 @@ mod tests {
             since: Timestamp(7),
             identity: "other".to_owned(),
             hostname: "host2".to_owned(),
+            data: Some(Timestamp(5)),
         };
         crate::runtime::volume::write_stamp(&data, &stamp).unwrap();
         assert_eq!(reported().stamp, Some(stamp));

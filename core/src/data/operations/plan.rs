@@ -60,6 +60,12 @@ impl Plan {
 /// No reachable node has the volume.
 pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
     let owner = owner(state, name)?;
+    // A task that the backup stops needs its other volumes, too.
+    let tasks = state.tasks_on(&owner.id).filter(|task| task.is_live());
+    let groups = tasks
+        .map(Task::volumes)
+        .filter(|names| names.iter().any(|it| it == name));
+    check_certain(state, [name.to_owned()].into_iter().chain(groups.flatten()))?;
     check_restartable(state, name, owner)?;
     Ok(Plan {
         kind: OperationKind::Backup,
@@ -80,6 +86,7 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
     let source = &owner(state, name)?.id;
     let mut volumes = companions(state, name);
     volumes.retain(|other| tying(state, other).is_some_and(|it| it.node == *source));
+    check_certain(state, volumes.iter().cloned())?;
     check_target(state, &volumes, target)?;
     Ok(Some(Plan {
         kind: OperationKind::Move,
@@ -277,6 +284,12 @@ pub fn companions(state: &State, name: &str) -> Vec<String> {
             None => return found,
         }
     }
+}
+
+/// No copy of a volume in doubt counts as its data.
+fn check_certain(state: &State, mut names: impl Iterator<Item = String>) -> Result<(), Refused> {
+    let doubt = names.find_map(|name| crate::volumes::doubt(state, &name));
+    doubt.map_or(Ok(()), |doubt| Err(Refused(doubt)))
 }
 
 /// A task continues on a drained or paused node, but could not start there again after a stop.

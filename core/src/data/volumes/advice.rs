@@ -1,7 +1,11 @@
 //! Says what to do about data that is missing or out of reach. The backup comes first, and what loses data comes last.
 
+use std::collections::BTreeSet;
+
+use super::{hostnames, is_in_doubt, newer_host};
 use crate::backup_schedule;
-use crate::model::Returning;
+use crate::model::{Node, Returning, Volume};
+use crate::rules::{AGREEING_STAMPS, is_in_force, stamps, volume::user};
 use crate::state::State;
 
 /// How to get a volume back from its backup; `None` if the cluster knows of none.
@@ -58,6 +62,61 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
         (None, Some(other)) => other.to_owned(),
         (None, None) => format!("restore it with `swarmlet volume restore {name} FILE`"),
     }
+}
+
+/// Why a volume is in doubt, and what to do; `None` if it is not.
+pub(crate) fn doubt(state: &State, name: &str) -> Option<String> {
+    let volume = state.volume(name).filter(|it| is_in_doubt(state, it))?;
+    let node = state.node(&volume.node);
+    let host = node.map_or(&volume.hostname, |it| &it.description.hostname);
+    let cause = newer_host(state, volume).map_or(String::new(), |newer| {
+        format!(", because tasks have used it on {newer} since the cluster's backup")
+    });
+    let choices = choices(state, volume);
+    Some(format!(
+        "volume {name} may be outdated on {host}{cause}: {choices}"
+    ))
+}
+
+/// The commands that end the doubt about a volume.
+pub(crate) fn choices(state: &State, volume: &Volume) -> String {
+    let (name, remedy) = (&volume.name, remedy(state, &volume.name, None));
+    let home = stamps::copy_at_home(state, volume).filter(|(node, copy)| {
+        is_in_force(state, AGREEING_STAMPS) && stamps::is_current(state, volume, node, copy)
+    });
+    let keep = home.map_or(String::new(), |(node, _)| {
+        let host = &node.description.hostname;
+        format!("; to keep the copy on {host}, run `swarmlet volume use {name} {host}`")
+    });
+    if let Some(newer) = newer_host(state, volume) {
+        let switch = switch(state, volume, newer);
+        return format!("{switch}; if that copy is lost, {remedy}{keep}");
+    }
+    let nodes = state.copies_of(name).map(|(node, _)| node);
+    let is_other = |node: &&Node| home.is_none_or(|(home, _)| home.id != node.id);
+    let others: Vec<&Node> = nodes.filter(is_other).collect();
+    let other = match others[..] {
+        [] => String::new(),
+        _ => format!(
+            "; to use the copy on {}, {}",
+            hostnames(others.iter().copied()),
+            switch(state, volume, super::search::argument(&others))
+        ),
+    };
+    format!("compare the copies{keep}{other}; if none is right, {remedy}")
+}
+
+/// How to choose another copy than the one that tasks may still use.
+fn switch(state: &State, volume: &Volume, host: &str) -> String {
+    let choose = format!("`swarmlet volume use {} {host}`", volume.name);
+    if user(state, volume).is_none() {
+        return format!("run {choose}");
+    }
+    let tasks = state.tasks_on(&volume.node).filter(|task| task.is_live());
+    let users = tasks.filter(|task| task.volumes().contains(&volume.name));
+    let counts: BTreeSet<String> = users.map(|it| format!("{}=0", it.service_name)).collect();
+    let counts = Vec::from_iter(counts).join(" ");
+    format!("run `swarmlet service scale {counts}` and {choose}, and scale up again")
 }
 
 /// The restore of the cluster that has yet to fetch this volume.

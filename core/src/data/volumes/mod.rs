@@ -29,7 +29,8 @@
 //! | a clone of a host joins under another name | its volumes are further copies, despite their identities |
 //! | a node is down | its last report counts, so a task waits for the only copy |
 //! | the cluster is restored | new volumes wait until every node has reported again or was removed |
-//! | … and a volume got another node after the backup | tasks wait for the reports of nodes that are not down; a later stamp (`stamps.rs`), or a copy that the backup lacks, makes a user choose |
+//! | … and a volume got another node after the backup | tasks wait for the reports of nodes that are not down; a later stamp (`stamps.rs`), or an unknown copy without a stamp, makes a user choose |
+//! | … and a host joins again with the source of an earlier move | its stamp agrees with the record, so the copy is given up again |
 //! | … and the earlier node was down then, and the later one reports late | the same, but a task that has started meanwhile continues |
 //! | … and the backup has the later copy as given up | its stamp takes that back, so no backup replaces it |
 //! | a node has version 0.1 | its records get no identity, and its copies are unknown |
@@ -46,7 +47,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use advice::backup_advice;
-pub(crate) use advice::remedy;
+pub(crate) use advice::{choices, doubt, remedy};
 pub(crate) use drivers::check_drivers;
 pub use search::{external, outdated_choice};
 pub(crate) use search::{may_get, old_copies, other_copies, unconfirmed, unrecorded};
@@ -135,8 +136,12 @@ pub fn report(state: &State, node: &NodeId, list: &VolumeList) -> Option<Command
     let known = state.node_volumes(node);
     // An older manager would drop the stamps.
     let has_stamps = crate::rules::is_in_force(state, crate::rules::RECOVERY);
+    let has_data = crate::rules::is_in_force(state, crate::rules::AGREEING_STAMPS);
     let copies = list.volumes.iter().cloned().map(|mut copy| {
         copy.stamp.take_if(|_| !has_stamps);
+        if let Some(stamp) = copy.stamp.as_mut().filter(|_| !has_data) {
+            stamp.data = None;
+        }
         copy
     });
     let is_new = |it: &ReportedVolume| known.and_then(|known| known.get(&it.name)) != Some(it);

@@ -57,7 +57,7 @@ pub fn outdated_choice(state: &State, name: &str, node: &NodeId) -> Option<Strin
             format!("the copy of volume {name} on {chosen} was given up, and another one may have newer data")
         });
     };
-    let is_doubted = volume.identity.as_deref() == Some(Volume::LOST) && !is_given_up;
+    let is_doubted = volume.is_lost() && !is_given_up;
     let last = state.node(&volume.node);
     let last = last.map_or(&volume.hostname, |it| &it.description.hostname);
     let (last, is_outdated) = match newer_host(state, volume) {
@@ -155,7 +155,7 @@ pub(crate) fn other_copies(state: &State, name: &str) -> String {
 }
 
 /// The node in a command for the user, who must choose if there are several.
-fn argument<'a>(nodes: &[&'a Node]) -> &'a str {
+pub(super) fn argument<'a>(nodes: &[&'a Node]) -> &'a str {
     match nodes {
         [only] => &only.description.hostname,
         _ => "NODE",

@@ -5,26 +5,34 @@
 //! ```
 //!
 //! The source of a move has the stamp, too. It therefore says that its own data is outdated, even while the target is down.
-//! No stamp is replaced before a restored cluster has seen it, or while the record is in doubt.
+//! No stamp is replaced before a restored cluster has seen it, or while the record is in doubt. `core/src/rules/stamps.rs`
+//! has the rules for the beginning and the end of a doubt.
 
 use super::current;
-use crate::model::{NodeId, ReportedVolume, Volume, VolumeStamp};
+use crate::model::{Node, NodeId, ReportedVolume, Volume, VolumeStamp};
 use crate::rules::volume::{agree, newest_stamp};
-use crate::rules::{RECOVERY, is_in_force};
+use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force};
 use crate::state::State;
 
 /// The volumes of a node whose stamps are outdated, each with the stamp that it should have.
 #[must_use]
 pub fn stamps_due(state: &State, node: &NodeId) -> Vec<ReportedVolume> {
+    // An older node would drop the data, and get the same order again.
+    let knows_data = |node: &Node| node.description.schema >= AGREEING_STAMPS;
+    let has_data = is_in_force(state, AGREEING_STAMPS) && state.node(node).is_some_and(knows_data);
     let due = |copy: &ReportedVolume| {
         let volume = state.volume(&copy.name).filter(|it| !it.is_per_node)?;
         let identity = volume.identity.as_ref().filter(|it| *it != Volume::LOST)?;
-        let is_right = |it: &VolumeStamp| agree(it, volume) && it.since >= volume.created_at;
+        let data = has_data.then(|| volume.data());
+        let is_right = |it: &VolumeStamp| {
+            agree(it, volume) && it.since >= volume.created_at && it.data == data
+        };
         (copy.driver == 0 && !copy.stamp.as_ref().is_some_and(is_right)).then(|| ReportedVolume {
             stamp: Some(VolumeStamp {
                 since: volume.created_at,
                 identity: identity.clone(),
                 hostname: volume.hostname.clone(),
+                data,
             }),
             ..copy.clone()
         })
@@ -37,15 +45,13 @@ pub fn stamps_due(state: &State, node: &NodeId) -> Vec<ReportedVolume> {
 /// Whether a user must choose among the copies of a volume, even if the node of its record is gone.
 #[must_use]
 pub fn is_in_doubt(state: &State, volume: &Volume) -> bool {
-    volume.identity.as_deref() == Some(Volume::LOST)
-        && state.copies_of(&volume.name).next().is_some()
+    volume.is_lost() && state.copies_of(&volume.name).next().is_some()
 }
 
 /// The host on which tasks have last used a volume that is in doubt, if stamps name another one than the record.
 #[must_use]
 pub fn newer_host<'a>(state: &'a State, volume: &Volume) -> Option<&'a str> {
     let stamp = newest_stamp(state, &volume.name)?;
-    let is_doubted = volume.identity.as_deref() == Some(Volume::LOST);
-    (is_doubted && stamp.since > volume.created_at && stamp.hostname != volume.hostname)
+    (volume.is_lost() && stamp.since > volume.created_at && stamp.hostname != volume.hostname)
         .then_some(&stamp.hostname)
 }

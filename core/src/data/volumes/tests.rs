@@ -1,3 +1,4 @@
+mod doubts;
 mod recovery;
 
 use std::sync::Arc;

@@ -65,10 +65,7 @@ fn absent(
         _ if volumes::is_in_doubt(state, volume) => (
             IN_DOUBT,
             "is in doubt: it may be outdated",
-            format!(
-                "compare the copies (`swarmlet volume ls --copies`), scale its services to 0, and run `swarmlet volume use {name} {}`",
-                volumes::newer_host(state, volume).unwrap_or("NODE")
-            ),
+            volumes::choices(state, volume),
         ),
         Presence::Unknown => return unclear(),
         // Users delete the volumes of removed services with the engine's commands.

@@ -94,28 +94,8 @@ fn reported<'a>(
             volume: name.to_owned(),
         }));
     };
-    if let Some(newer) = state
-        .volume(name)
-        .and_then(|it| volumes::newer_host(state, it))
-    {
-        let older = home.hostname;
-        return Err(format!(
-            "volume {name} may be outdated on {older}, because tasks have used it on {newer} since the cluster's \
-             backup: run `swarmlet volume use {name} {newer}`; if that copy is lost, {}",
-            volumes::remedy(state, name, None)
-        ));
-    }
-    // Each copy may be newer than the backup.
-    if state
-        .volume(name)
-        .is_some_and(|it| volumes::is_in_doubt(state, it))
-    {
-        return Err(format!(
-            "volume {name} may be outdated on {}: compare the copies{}; if none is right, {}",
-            home.hostname,
-            volumes::other_copies(state, name),
-            volumes::remedy(state, name, None)
-        ));
+    if let Some(doubt) = volumes::doubt(state, name) {
+        return Err(doubt);
     }
     let what = match state.volume(name).map(|it| volumes::presence(state, it)) {
         Some(Presence::Missing) => "no longer exists",

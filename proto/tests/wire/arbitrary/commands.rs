@@ -40,6 +40,7 @@ fn volume_commands() -> Vec<BoxedStrategy<Command>> {
                 since: Timestamp(driver),
                 identity: name.clone(),
                 hostname: identity.clone(),
+                data: (driver % 2 == 0).then_some(Timestamp(driver / 2)),
             }),
             name,
             identity,
