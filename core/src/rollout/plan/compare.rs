@@ -6,8 +6,8 @@ use super::projection::Projection;
 use super::{Action, Object, Step};
 use crate::difference::{between, between_files, between_networks, between_nodes};
 use crate::model::{NodeId, Service, ServiceId, Task};
-use crate::orchestrator::slot;
 use crate::orchestrator::task_list::TaskList;
+use crate::orchestrator::{self, slot};
 use crate::state::State;
 
 /// The objects that were changed directly.
@@ -93,11 +93,20 @@ pub(super) fn tasks(before: &State, after: &Projection) -> Vec<Step> {
         );
         let slots: BTreeSet<u32> = old.keys().chain(new.keys()).copied().collect();
         let nothing = Place::default();
+        let nowhere = orchestrator::nowhere(&after.state, service);
+        let earlier = before.service(&service.id);
+        let has_changed = earlier.is_some_and(|it| it.spec_version != service.spec_version);
         for slot in slots {
             let old = old.get(&slot).unwrap_or(&nothing);
             let new = new.get(&slot).unwrap_or(&nothing);
             let waited = after.waited.get(&(service.id.clone(), slot));
-            steps.extend(step(service, slot, old, new, waited));
+            // An update that is rolled back leaves no outdated task.
+            let is_undone = has_changed && service.has_rolled_back();
+            let is_stuck = |task: &Task| is_undone || service.is_outdated(task);
+            let stuck = waited
+                .or(nowhere.as_ref())
+                .filter(|_| new.placed.is_some_and(is_stuck));
+            steps.extend(step(service, slot, old, new, stuck));
         }
     }
     steps
@@ -131,12 +140,13 @@ fn places<'a>(state: &'a State, service: &ServiceId) -> BTreeMap<u32, Place<'a>>
     slots.into_iter().map(place).collect()
 }
 
+/// `stuck` is why an update has found no node for the slot.
 fn step(
     service: &Service,
     slot: u32,
     old: &Place<'_>,
     new: &Place<'_>,
-    waited: Option<&String>,
+    stuck: Option<&String>,
 ) -> Option<Step> {
     let node = |task: Option<&Task>| task.and_then(|task| task.node.clone());
     let step = |action, from: Option<NodeId>, to: Option<NodeId>, reason| {
@@ -151,6 +161,14 @@ fn step(
         })
     };
     let from = node(old.placed);
+    let is_kept = old
+        .placed
+        .zip(new.placed)
+        .is_some_and(|(before, after)| before.id == after.id);
+    if let Some(reason) = stuck.filter(|_| is_kept) {
+        let reason = format!("the old task keeps running: {reason}");
+        return step(Action::Wait, from, None, Some(reason));
+    }
     // A pending task either existed before, or the cluster cannot run everything that the change asks for.
     if let Some(task) = new.waits {
         let known = old.waits.is_some_and(|old| old.id == task.id);
@@ -161,11 +179,7 @@ fn step(
         (None, None) => None,
         (None, Some(_)) => step(Action::Create, None, node(new.placed), None),
         (Some(_), None) => step(Action::Stop, from, None, None),
-        (Some(before), Some(after)) if before.id == after.id => {
-            // The update found no node for a new task, and gave it up.
-            let stuck = waited.filter(|_| service.is_outdated(after));
-            stuck.and_then(|reason| step(Action::Wait, from, None, Some(reason.clone())))
-        }
+        (Some(_), Some(_)) if is_kept => None,
         (Some(before), Some(after)) => {
             // A task that a rollback did not replace has an earlier version, but is equal.
             let alike = before.spec_version == after.spec_version || !service.is_outdated(before);

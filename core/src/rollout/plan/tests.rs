@@ -217,7 +217,7 @@ fn an_update_that_finds_no_place_says_so() {
         &[change],
         &[
             "update service ng",
-            "wait ng.1 n1 - no suitable node (insufficient resources on 1 node)",
+            "wait ng.1 n1 - the old task keeps running: no suitable node (insufficient resources on 1 node)",
         ],
     );
 }

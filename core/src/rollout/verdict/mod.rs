@@ -333,7 +333,9 @@ impl Case<'_> {
         let name = &service.spec.name;
         let reason = match crate::orchestrator::nowhere(state, service) {
             Some(reason) if self.tally.newest.is_empty() => {
-                format!("service {name} has no tasks: {reason}")
+                let has_old = state.tasks_of(&service.id).any(Task::is_member);
+                let which = if has_old { "new " } else { "" };
+                format!("service {name} has no {which}tasks: {reason}")
             }
             _ => {
                 let waiting = self.tally.unplaced()?;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::Case;
 use crate::model::settings::Value;
 use crate::model::{
-    DeploymentState, NAMESPACE_LABEL, Promotion, ReleasePhase, Service, Task, TaskState, Timestamp,
-    UpdateState,
+    DeploymentState, NAMESPACE_LABEL, Promotion, ReleasePhase, Service, ServiceSpec, Task,
+    TaskState, Timestamp, UpdateState,
 };
 use crate::one_off::steps;
 use crate::orchestrator::{ports::is_deaf, slot::is_steady, updater};
@@ -76,9 +76,14 @@ impl Case<'_> {
             .filter(|it| it.is_live())
             .collect();
         tasks.sort_by_key(|task| task.is_member());
-        let doing = tasks
-            .into_iter()
-            .find_map(|task| Some(format!("task {} {}", task.name(), doing(task)?)));
+        let obstacle = |task: &&Task| {
+            let is_next = task.is_member() && task.status.state <= TaskState::Ready;
+            let obstacle = is_next.then(|| scheduler::start_obstacle(state, task))??;
+            Some(format!("task {} cannot start: {obstacle}", task.name()))
+        };
+        let activity = |task: &&Task| Some(format!("task {} {}", task.name(), doing(task)?));
+        let doing = tasks.iter().find_map(obstacle);
+        let doing = doing.or_else(|| tasks.iter().find_map(activity));
         self.until(
             doing.as_deref().unwrap_or("watches its new tasks"),
             deadline,
@@ -167,10 +172,13 @@ fn cure(state: &State, service: &Service) -> String {
         .iter()
         .rfind(|one| one.state == DeploymentState::Succeeded);
     match good.and_then(|good| Some((&good.stack, good.spec_of(name)?))) {
-        Some((stack, spec)) if !service.has_tasks_of(spec) => {
+        Some((stack, spec)) if !service.has_tasks_of(spec) && could_start(state, service, spec) => {
             format!("run `swarmlet stack rollback {stack}`")
         }
-        None if service.previous_spec.is_some()
+        None if service
+            .previous_spec
+            .as_ref()
+            .is_some_and(|spec| could_start(state, service, spec))
             && history.is_empty()
             && !service.has_rolled_back() =>
         {
@@ -178,4 +186,16 @@ fn cure(state: &State, service: &Service) -> String {
         }
         _ => "remove the cause, and repeat the command".to_owned(),
     }
+}
+
+/// Whether a rollback would help. It does not if the tasks wait for something that the earlier version needs, too.
+fn could_start(state: &State, service: &Service, earlier: &ServiceSpec) -> bool {
+    let live = || state.tasks_of(&service.id).filter(|task| task.is_live());
+    let waiting = live().find(|task| task.is_member() && task.node.is_none());
+    waiting.is_none_or(|task| {
+        let mut task = task.clone();
+        (task.spec, task.ports) = (earlier.task.clone(), earlier.ports.clone());
+        scheduler::has_place(state, &task)
+            || live().any(|old| scheduler::fits_in_place_of(state, &task, old))
+    })
 }

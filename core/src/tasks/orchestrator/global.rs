@@ -4,6 +4,7 @@
 //! node joins, comes back, becomes active, is labelled → it gets a task
 //! node is down, drained, removed, relabelled          → its task ends and is not replaced
 //! node is down, its host answers, no other has a task → its task stays
+//! no node can run a new version                       → the old tasks stay, and the update fails at its deadline
 //! node is paused by a user                            → its task stays unchanged
 //! ```
 //!
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::reconcile_slot::{self, SlotPlan};
 use super::slot::{self, Slot};
 use super::{Pass, updater};
-use crate::model::{Node, NodeId, Service, Task};
+use crate::model::{Availability, Node, NodeId, NodeState, Service, Task};
 use crate::scheduler::{self, keeps, keeps_last, takes, wanted};
 use crate::state::State;
 
@@ -30,7 +31,8 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
         .filter_map(|(_, number)| Some((*number, slots.get(number)?)))
         .collect();
     let missing = homes.missing(pass.state, service, &slots);
-    let wanted = open.len() + missing.len();
+    // The update cannot complete while it spares tasks.
+    let wanted = open.len() + missing.len() + homes.spared;
     let plan = SlotPlan {
         rollout: updater::rollout(pass.state, pass.now, service, &open, wanted),
         surplus: homes.surplus,
@@ -62,6 +64,8 @@ pub(super) struct Homes<'a> {
     pub(super) slots: BTreeMap<&'a NodeId, u32>,
     /// Slots of nodes that do not keep their task, and additional slots of the same node.
     pub(super) surplus: BTreeSet<u32>,
+    /// The number of slots that stay only because no node can run the new version.
+    spared: usize,
 }
 
 impl<'a> Homes<'a> {
@@ -69,13 +73,15 @@ impl<'a> Homes<'a> {
         let mut homes = Self {
             slots: BTreeMap::new(),
             surplus: BTreeSet::new(),
+            spared: 0,
         };
         for (&number, slot) in slots.iter().filter(|(_, slot)| slot.is_occupied()) {
             let stays = |node: &Node| keeps(node, service) || keeps_last(state, node, service);
-            let home = slot.home.filter(|id| state.node(id).is_some_and(stays));
-            match home {
-                Some(home) if !homes.slots.contains_key(home) => {
-                    homes.slots.insert(home, number);
+            let node = slot.home.and_then(|id| state.node(id));
+            match node.filter(|node| stays(node) || is_spared(state, service, node, slot)) {
+                Some(node) if !homes.slots.contains_key(&node.id) => {
+                    homes.slots.insert(&node.id, number);
+                    homes.spared += usize::from(!stays(node));
                 }
                 _ => {
                     homes.surplus.insert(number);
@@ -108,6 +114,16 @@ impl<'a> Homes<'a> {
             })
             .collect()
     }
+}
+
+/// Whether a node keeps a task of an earlier version, because the new version excludes every node that could run it.
+fn is_spared(state: &State, service: &Service, node: &Node, slot: &Slot<'_>) -> bool {
+    let suits = |task: &Task| service.is_outdated(task) && scheduler::suits(node, &task.spec);
+    !service.spec.mode.is_job()
+        && node.spec.availability != Availability::Drain
+        && node.status.state != NodeState::Down
+        && slot.members().any(suits)
+        && wanted(state, service) == 0
 }
 
 /// Whether a node's task may be replaced by another one on the same node.

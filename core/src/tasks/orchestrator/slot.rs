@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::task_list::TaskList;
 use crate::model::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, Timestamp};
-use crate::scheduler::{is_displaced, is_evicted};
+use crate::scheduler::{is_displaced, is_evicted, start_obstacle};
 use crate::state::State;
 
 /// The tasks of a slot, grouped by their role.
@@ -126,7 +126,11 @@ impl<'a> Slot<'a> {
     /// The members that a settled task makes unnecessary: other settled tasks, such as a replacement whose
     /// predecessor came back before it ran, and displaced tasks that it replaces.
     fn succeeded_by(&self, state: &State, service: &Service, stays: &'a Task) -> TaskList<'a> {
-        let is_next = || stays.status.state >= TaskState::Ready && service.has_one_writer();
+        let is_next = || {
+            stays.status.state >= TaskState::Ready
+                && service.has_one_writer()
+                && start_obstacle(state, stays).is_none()
+        };
         let takes_over =
             stays.status.state == TaskState::Running || (!self.displaced.is_empty() && is_next());
         let nowhere = is_refused(stays);

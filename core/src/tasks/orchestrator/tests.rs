@@ -1,6 +1,7 @@
 mod displaced;
 mod modes;
 mod restarts;
+mod successors;
 mod updates;
 
 use std::time::Duration;

@@ -9,6 +9,9 @@
 //! the node or the service has a limit per node. If no other node can run the new task, the slot is replaced
 //! stop-first.
 //!
+//! No old task stops for a successor that the scheduler knows not to start (`scheduler/successor.rs`). Its slot keeps its
+//! seat, so the update waits, and fails at its deadline.
+//!
 //! In either order, the new image is pulled before the old task is told to stop. With percentages, as in ECS, the
 //! bounds decide for each slot: if one more task may be started, the slot is replaced start-first, otherwise
 //! stop-first.
@@ -303,13 +306,13 @@ impl Update<'_> {
                 // Only one slot at a time is replaced this way, because the next new task may fit on the node that
                 // becomes free.
                 let waits = is_between && new.home.is_none();
-                if may_stop && !waits && self.excludes(old, new) {
+                if may_stop && !waits && self.excludes(old, new, rollout) {
                     rollout.stop.insert(change.number);
                     is_between = true;
                 } else if self.may_start(new) {
                     rollout.promote.insert(change.number);
                 }
-            } else if may_stop && (self.is_prepared(new) || self.is_blocked(new, old)) {
+            } else if may_stop && (self.is_prepared(new) || self.is_blocked(new, old, rollout)) {
                 // A task that failed before has lost its seat and now needs another one.
                 if new.restart.failures > 0 {
                     if *seats == 0 {
@@ -359,7 +362,7 @@ impl Update<'_> {
                 && self.may_stop(change, (old, new));
             let takes_over = self.serves(new) && !self.is_on_trial(change);
             let ready = self.is_prepared(new) || self.serves(new);
-            let blocked = self.is_blocked(new, old);
+            let blocked = self.is_blocked(new, old, rollout);
             let staged = new.desired < TaskState::Running;
             if (takes_over || blocked) && may_stop {
                 rollout.stop.insert(change.number);
@@ -397,24 +400,24 @@ impl Update<'_> {
 
     /// Whether a task is ready to start.
     fn is_prepared(&self, task: &Task) -> bool {
-        task.status.state >= TaskState::Ready && task.restart.not_before <= self.now
+        task.status.state >= TaskState::Ready
+            && task.restart.not_before <= self.now
+            && scheduler::start_obstacle(self.state, task).is_none()
     }
 
     /// Whether a task waits for the place of its old task, so that nothing can be prepared before the old task
     /// stops.
-    fn is_blocked(&self, task: &Task, old: &Task) -> bool {
-        task.status.state == TaskState::Pending
-            && task.status.error.is_some()
-            && scheduler::fits_in_place_of(self.state, task, old)
+    fn is_blocked(&self, task: &Task, old: &Task, rollout: &Rollout) -> bool {
+        slot::is_refused(task) && scheduler::needs_place_of(self.state, task, old, &rollout.stop)
     }
 
     /// Whether a task can never start while its old one runs: no other node can run it, and the two may not run on
     /// one node. Such a slot is always replaced stop-first. A lack of resources may end, and counts only if
     /// the user has not asked for start-first.
-    fn excludes(&self, old: &Task, new: &Task) -> bool {
-        self.is_blocked(new, old)
-            && (self.config.order.is_none() || scheduler::excludes(self.state, old, new))
-            // The reason recorded in the task may be out of date.
+    fn excludes(&self, old: &Task, new: &Task, rollout: &Rollout) -> bool {
+        (self.config.order.is_none() || scheduler::excludes(self.state, old, new))
+            && self.is_blocked(new, old, rollout)
+            // A lack of addresses may end, too.
             && scheduler::is_homeless(self.state, new)
     }
 
@@ -460,8 +463,14 @@ impl Update<'_> {
             let seconds = config.progress_deadline().as_secs();
             // The pause may stop this task, and with it the evidence.
             let new = self.slots.iter().filter_map(|change| change.new);
-            let closed = new.flat_map(|task| task.closed_ports(self.now)).next();
-            let cause = closed.map(|port| format!(": {port}")).unwrap_or_default();
+            let closed = new
+                .clone()
+                .flat_map(|task| task.closed_ports(self.now))
+                .next();
+            let waits = || new.filter_map(|task| wait_reason(self.state, task)).next();
+            let cause = closed.map(|port| port.to_string()).or_else(waits);
+            let cause = cause.or_else(|| super::nowhere(self.state, self.service));
+            let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
             let hosts = crate::hosts::obstacle(self.state, self.service);
             self.fail(&format!("no progress in {seconds} s{cause}{hosts}"))
         })
@@ -527,6 +536,15 @@ impl Update<'_> {
         });
         settled && self.slots.len() >= self.wanted
     }
+}
+
+/// Why a new task cannot take over from its old one.
+fn wait_reason(state: &State, task: &Task) -> Option<String> {
+    if task.status.state > TaskState::Ready {
+        return None;
+    }
+    let refusal = || task.status.error.clone().filter(|_| slot::is_refused(task));
+    scheduler::start_obstacle(state, task).or_else(refusal)
 }
 
 /// Whether a task was created by the latest update.

@@ -136,7 +136,7 @@ pub(super) fn refuses(node: &Node, spec: &TaskSpec) -> Result<(), Refusal> {
     by_nature(node, spec)
 }
 
-fn by_nature(node: &Node, spec: &TaskSpec) -> Result<(), Refusal> {
+pub(super) fn by_nature(node: &Node, spec: &TaskSpec) -> Result<(), Refusal> {
     if schema::is_outdated(node) {
         return Err(Refusal::Outdated);
     }

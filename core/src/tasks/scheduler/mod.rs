@@ -21,6 +21,7 @@ mod filter;
 mod other_hosts;
 mod rank;
 mod relocation;
+mod successor;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -34,6 +35,7 @@ pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub use filter::{Refusal, suits};
 pub(crate) use other_hosts::{NewHost, fit_elsewhere, lacks_node};
 pub(crate) use relocation::could_take;
+pub(crate) use successor::{fits_in_place_of, has_place, needs_place_of, start_obstacle};
 pub(crate) use writers::is_awaited;
 
 use std::borrow::Cow;
@@ -129,19 +131,6 @@ pub(crate) fn path<'a>(placement: &Placement, node: &'a Node) -> Vec<Cow<'a, str
     preferences.map(|p| value(p.attribute())).collect()
 }
 
-/// Whether a task could be placed on the node of another task if that one were gone.
-pub(crate) fn fits_in_place_of(state: &State, task: &Task, old: &Task) -> bool {
-    let Some(node) = old.node.as_ref().and_then(|id| state.node(id)) else {
-        return false;
-    };
-    let mut load = state.load(&node.id).into_owned();
-    load.remove(old);
-    filter::staying(state, node, task).is_ok()
-        && volume::may_run_on(state, &node.id, task)
-        && placement::fits(node, &load, load.of_service(&task.service), task).is_ok()
-        && addresses::suffice_in_place_of(state, node, task, old)
-}
-
 /// Whether no node can currently run a task.
 pub(crate) fn is_homeless(state: &State, task: &Task) -> bool {
     state.nodes().all(|node| admit(state, node, task).is_err())
@@ -230,8 +219,7 @@ fn place<'a>(
     let plain = first.plain_volumes();
     let home = given.homes.find(state, &volumes, &plain);
     let mut refusals = Refusals::default();
-    let nodes = eligible(state, first, &home);
-    let nodes = nodes.filter(|node| plain.iter().all(|name| may_get(state, node, name)));
+    let nodes = nodes_with_data(state, first, &home, &plain);
     let counts = match (&first.home, &home) {
         (None, Ok(None)) => census(state, now, first),
         // At most one node can run the tasks, so their number on other nodes does not matter.
@@ -323,17 +311,19 @@ fn candidates<'a>(
 }
 
 /// The nodes to consider: the task's own node, or the one that has the data of its volumes, otherwise all.
-fn eligible<'a>(
+fn nodes_with_data<'a>(
     state: &'a State,
     task: &Task,
     home: &Result<Option<Home<'a>>, String>,
-) -> Box<dyn Iterator<Item = &'a Node> + 'a> {
-    match (&task.home, home) {
+    plain: &[String],
+) -> impl Iterator<Item = &'a Node> {
+    let nodes: Box<dyn Iterator<Item = &'a Node> + 'a> = match (&task.home, home) {
         (Some(own), _) => Box::new(state.node(own).into_iter()),
         (None, Ok(Some(home))) => Box::new(state.node(home.node).into_iter()),
         (None, Ok(None)) => Box::new(state.nodes()),
         (None, Err(_)) => Box::new(std::iter::empty()),
-    }
+    };
+    nodes.filter(move |node| plain.iter().all(|name| may_get(state, node, name)))
 }
 
 impl Candidate<'_> {

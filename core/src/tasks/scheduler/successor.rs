@@ -1,0 +1,148 @@
+//! Tells whether a task would start once its predecessor has stopped, so that no task is stopped in vain.
+//!
+//! The answers come from the filters that place tasks. A new filter therefore protects old tasks, too.
+//!
+//! | the successor | its predecessor may stop if |
+//! |---|---|
+//! | is prepared on a node | nothing [keeps it from starting](start_obstacle) there |
+//! | has no node | it [needs the place](needs_place_of) of its predecessor, and would get it |
+
+use std::collections::BTreeSet;
+
+use super::addresses::{self, Addresses};
+use super::volumes::Homes;
+use super::{dependencies, filter, nodes_with_data, relocation, tied_volumes, writers};
+use crate::images::copies_of;
+use crate::model::{Node, Task, TaskState};
+use crate::rules::placement;
+use crate::state::{Load, State};
+
+/// What keeps a task from starting, other than the lack of a node. It may have come up after the task was placed.
+pub(crate) fn start_obstacle(state: &State, task: &Task) -> Option<String> {
+    let Some(node) = task.node.as_ref().and_then(|id| state.node(id)) else {
+        return lost_blob(state, task);
+    };
+    let host = &node.description.hostname;
+    if !node.is_ready() {
+        return Some(format!("its node {host} is not ready"));
+    }
+    if let Err(refusal) = filter::by_nature(node, &task.spec) {
+        return Some(format!("{refusal} on {host}"));
+    }
+    let (volumes, plain) = (tied_volumes(state, task), task.plain_volumes());
+    Homes::default().find(state, &volumes, &plain).err()
+}
+
+/// Whether a pending task has no place now, and gets that of `old` once it has stopped. The old tasks of the slots in
+/// `stopping` are about to stop as well.
+pub(crate) fn needs_place_of(
+    state: &State,
+    task: &Task,
+    old: &Task,
+    stopping: &BTreeSet<u32>,
+) -> bool {
+    let Some(node) = old.node.as_ref().and_then(|id| state.node(id)) else {
+        return false;
+    };
+    fits_in_place_of(state, task, old)
+        && fits(node, &load_after(state, node, (task, old), stopping), task)
+        && !is_held(state, task)
+        && start_obstacle(state, task).is_none()
+        // The reason in the task may be out of date. With a place, it pulls its image before the old task stops.
+        && !has_place(state, task)
+}
+
+/// Whether a task could be placed on the node of another task if that one were gone.
+pub(crate) fn fits_in_place_of(state: &State, task: &Task, old: &Task) -> bool {
+    let Some(node) = old.node.as_ref().and_then(|id| state.node(id)) else {
+        return false;
+    };
+    let mut load = state.load(&node.id).into_owned();
+    load.remove(old);
+    fits(node, &load, task)
+        && accepts(state, node, task)
+        && addresses::suffice_in_place_of(state, node, task, old)
+}
+
+/// Whether a node can take a task now.
+pub(crate) fn has_place(state: &State, task: &Task) -> bool {
+    let (volumes, plain) = (tied_volumes(state, task), task.plain_volumes());
+    let home = Homes::default().find(state, &volumes, &plain);
+    let mut share = None;
+    nodes_with_data(state, task, &home, &plain).any(|node| {
+        let addresses = || Addresses::default().share(state, &task.spec);
+        filter::staying(state, node, task).is_ok()
+            && fits(node, &state.load(&node.id), task)
+            && share.get_or_insert_with(addresses).check(node).is_ok()
+    })
+}
+
+/// The load that a task finds on the node of its predecessor, after the tasks that the scheduler places before it.
+fn load_after(
+    state: &State,
+    node: &Node,
+    (task, old): (&Task, &Task),
+    stopping: &BTreeSet<u32>,
+) -> Load {
+    let mut load = state.load(&node.id).into_owned();
+    load.remove(old);
+    let is_waiting = |it: &&Task| it.status.state == TaskState::Pending && it.is_member();
+    // Two slots must not count on the same free room.
+    let siblings = state.tasks_on(&node.id).filter(|other| {
+        other.service == old.service
+            && other.slot != old.slot
+            && other.is_live()
+            && (!other.is_member() || stopping.contains(&other.slot))
+    });
+    for sibling in siblings {
+        let next = state.tasks_in(&old.service, sibling.slot).find(is_waiting);
+        if let Some(next) = next.filter(|next| accepts(state, node, next)) {
+            load.remove(sibling);
+            load.add(next);
+        }
+    }
+    let is_earlier = |other: &&Task| {
+        other.service != task.service
+            && (other.created_at, &other.service) < (task.created_at, &task.service)
+    };
+    for rival in state.unplaced_tasks().filter(is_earlier).filter(is_waiting) {
+        if fits(node, &load, rival) && accepts(state, node, rival) && !is_held(state, rival) {
+            load.add(rival);
+        }
+    }
+    load
+}
+
+/// Whether a node passes the filters that do not depend on its tasks.
+fn accepts(state: &State, node: &Node, task: &Task) -> bool {
+    let (volumes, plain) = (tied_volumes(state, task), task.plain_volumes());
+    let home = Homes::default().find(state, &volumes, &plain);
+    filter::staying(state, node, task).is_ok()
+        && nodes_with_data(state, task, &home, &plain).any(|other| other.id == node.id)
+}
+
+fn fits(node: &Node, load: &Load, task: &Task) -> bool {
+    placement::fits(node, load, load.of_service(&task.service), task).is_ok()
+}
+
+/// Whether a task waits for something other than a node.
+fn is_held(state: &State, task: &Task) -> bool {
+    relocation::held(state, task).is_some()
+        || (dependencies::holds_back(state, &task.service).is_some()
+            && dependencies::is_first(state, task))
+        || writers::admit(state, vec![task], &mut Vec::new()).is_empty()
+}
+
+/// Names a part of a stored image or directory that no node can send. The node of a predecessor has the parts of that task.
+fn lost_blob(state: &State, task: &Task) -> Option<String> {
+    let slot = state.tasks_in(&task.service, task.slot);
+    let placed = slot.filter(|other| other.is_live() && other.node.is_some());
+    let present = Vec::from_iter(placed.flat_map(|other| other.spec.blobs()));
+    let mut blobs = task.spec.blobs().into_iter();
+    let lost =
+        blobs.find(|it| !present.contains(it) && copies_of(state, [*it].into_iter()) == 0)?;
+    Some(format!(
+        "no reachable node has blob {} of its image or of a directory: see `swarmlet doctor`",
+        lost.short()
+    ))
+}
