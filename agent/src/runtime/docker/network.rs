@@ -21,7 +21,7 @@ use crate::network::{ENGINE_RESOLVER, bridge, interface, resolver, uplink};
 use crate::runtime::{RuntimeError, Scope};
 
 /// Where programs look for the resolver.
-const RESOLV_CONF: &str = "/etc/resolv.conf";
+pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// As in Docker, this single search domain means none.
 const NO_DOMAINS: &str = ".";

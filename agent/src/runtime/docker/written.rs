@@ -6,6 +6,7 @@ use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as Phase, Moun
 use swarmlet_core::model::NodeId;
 use swarmlet_proto::clock;
 
+use super::network::RESOLV_CONF;
 use super::volumes::is_anonymous;
 use super::{DockerRuntime, label};
 use crate::runtime::RuntimeError;
@@ -35,6 +36,10 @@ impl DockerRuntime {
 }
 
 fn written(mount: MountPoint) -> Option<WrittenMount> {
+    // Each task has such a file on the disk of the node's state, which is monitored anyway.
+    if mount.destination.as_deref() == Some(RESOLV_CONF) {
+        return None;
+    }
     let path = mount
         .source
         .filter(|path| path.starts_with('/') && mount.rw == Some(true))?;
@@ -48,4 +53,27 @@ fn written(mount: MountPoint) -> Option<WrittenMount> {
         source,
         path: path.into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_resolver_file_of_a_task_is_not_its_data() {
+        let source = |source: &str, destination: &str| {
+            let mount = MountPoint {
+                source: Some(source.to_owned()),
+                destination: Some(destination.to_owned()),
+                rw: Some(true),
+                ..MountPoint::default()
+            };
+            written(mount).map(|found| found.source)
+        };
+        assert_eq!(source("/srv/db", "/data").as_deref(), Some("/srv/db"));
+        assert_eq!(
+            source("/var/lib/swarmlet/t1/resolv.conf", "/etc/resolv.conf"),
+            None
+        );
+    }
 }
