@@ -13,7 +13,7 @@ use swarmlet_integration_tests::{
 };
 
 /// Commit and version of the last release.
-const PREVIOUS: (&str, &str) = ("a314a1f3", "0.2.0");
+const PREVIOUS: (&str, &str) = ("7d2f6e97", "0.3.0");
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 

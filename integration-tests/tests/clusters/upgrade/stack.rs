@@ -41,7 +41,56 @@ jobs:
     triggers: {schedule: ["0 3 29 2 *"]}
 "#;
 
-pub(super) fn runs_nothing_again(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+/// Adds what version 0.3.0 brought.
+const SINCE_FORMAT_4: &str = r#"
+services:
+  staging:
+    image: whoami
+    secrets: [password]
+    environment: {PASSWORD: '{{secret "password"}}'}
+    ports: [{published: 82, target: 80, x-host: staging.test, x-basic-auth: staff, x-response-timeout: 30s}]
+    x-lb-policy: cookie
+volumes:
+  data: {x-backup: {dump: echo rows, load: cat}}
+secrets:
+  staff: {file: ./staff.txt}
+"#;
+
+pub(super) fn from_format_3(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+    runs_nothing_again(cluster, old, new, "services: {}")?;
+    check_forward(cluster, new, "proxy")
+}
+
+pub(super) fn from_format_4(cluster: &Cluster, old: &Path, new: &Path) -> Result<()> {
+    runs_nothing_again(cluster, old, new, SINCE_FORMAT_4)?;
+    for host in cluster.hosts.iter() {
+        for (user, status) in [("ann:public", "200"), ("ann:wrong", "401")] {
+            let line = format!(
+                "-s -o /dev/null -w %{{http_code}} -u {user} -H Host:staging.test http://{}:82/",
+                host.address()
+            );
+            let words = Vec::from_iter(line.split(' '));
+            let answer = cluster.hosts.client().run("curl", &words)?.success()?;
+            assert_eq!(answer, status, "{user} at {}", host.name());
+        }
+    }
+    check_forward(cluster, new, "auto")
+}
+
+/// A network keeps the default of the release that has created it.
+fn check_forward(cluster: &Cluster, new: &Path, of_release: &str) -> Result<()> {
+    let first = &cluster.hosts[0];
+    run(first, new, "network create later")?;
+    let listed = run(first, new, "network ls")?;
+    for (network, forward) in [("shop_back", of_release), ("later", "auto")] {
+        let is_shown = |line: &str| line.contains(network) && line.trim_end().ends_with(forward);
+        assert!(listed.lines().any(is_shown), "{listed}");
+    }
+    Ok(())
+}
+
+/// `newest` is a last Compose file, with keys that not every release knows.
+fn runs_nothing_again(cluster: &Cluster, old: &Path, new: &Path, newest: &str) -> Result<()> {
     let first = &cluster.hosts[0];
     cluster
         .hosts
@@ -52,14 +101,16 @@ pub(super) fn runs_nothing_again(cluster: &Cluster, old: &Path, new: &Path) -> R
     for (name, content) in [
         ("compose.yaml", STACK),
         ("more.yaml", &MORE.replace("RUNS", &runs)),
+        ("newest.yaml", newest),
         ("password.txt", "not a secret"),
+        ("staff.txt", "ann:public"),
         ("api/index.html", "api"),
         ("runs", ""),
     ] {
         fs::write(directory.join(name), content)?;
     }
     let deploy = format!(
-        "stack deploy -c {0}/compose.yaml -c {0}/more.yaml shop",
+        "stack deploy -c {0}/compose.yaml -c {0}/more.yaml -c {0}/newest.yaml shop",
         directory.display()
     );
     run(first, old, &deploy)?;
@@ -96,18 +147,11 @@ pub(super) fn runs_nothing_again(cluster: &Cluster, old: &Path, new: &Path) -> R
         assert!(!said.contains("updated"), "{said}");
         check_same_states(cluster)?;
     }
-    traffic.untouched("an upgrade from the last release");
+    traffic.untouched("an upgrade under a stack");
     check_no_way_back(cluster, old)?;
     check_still_running(cluster, &containers);
     assert_eq!(tasks()?, before);
     assert_eq!(fs::read_to_string(&runs)?, "seed\nstep\nreport\n");
-
-    run(first, new, "network create later")?;
-    for (network, forward) in [("shop_back", "proxy"), ("later", "auto")] {
-        let listed = run(first, new, "network ls")?;
-        let is_shown = |line: &str| line.contains(network) && line.trim_end().ends_with(forward);
-        assert!(listed.lines().any(is_shown), "{listed}");
-    }
 
     // The job and the stored image still work.
     run(first, new, "run shop_report")?;
