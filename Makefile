@@ -22,7 +22,7 @@ stages = +@times=; for stage in $(1); do \
 	done; echo "== $@ passed: $$times"
 
 .PHONY: help build deb release top-picture demo check check-format check-scripts check-clippy advisories fuzz mutants \
-	test test-long test-fast test-loopback test-tour test-hosts test-prepare test-prerequisites test-build test-runner \
+	test test-long test-core test-fast test-loopback test-packets test-tour test-hosts test-prepare test-prerequisites test-build test-runner \
 	test-units test-scenarios test-raft test-daemons test-crates test-prepare-long test-slow test-simulation \
 	test-other-hosts test-kernel test-docker test-programs test-s3 \
 	faults-doc generate kernel-program record-interfaces static deny \
@@ -95,7 +95,7 @@ generate: ## Generates the code of the messages and docs/commands.md again, afte
 	UPDATE_GOLDEN=1 $(TEST) --bin swarmlet args::reference::
 
 record-interfaces: ## Lists what the released PROGRAM=PATH offers, in cli/tests/releases/interfaces/RELEASE (RELEASE=NAME).
-	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-3"; exit 1; }
+	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-4"; exit 1; }
 	RELEASED_PROGRAM='$(abspath $(PROGRAM))' RELEASE='$(RELEASE)' $(TEST) --test daemons interfaces::record -- --nocapture
 
 deny:
@@ -131,7 +131,9 @@ HOST_TESTS = $(filter-out machines,$(call test_names,integration-tests))
 # The name of a test or of its module moves it to `make test-long`.
 SKIP_LONG = --skip ::slow_ --skip as_root_ --skip real_engine::
 # The tests on hosts that `make test` runs. `make test-long` runs all others.
-TOUR = tour:: demo:: faults::writes::all_managers_killed_during_200_writes_lose_no_acknowledged_one
+TOUR = tour:: demo:: faults::writes::all_managers_killed_during_200_writes_lose_no_acknowledged_one \
+	https::an_application_is_updated_and_its_certificate_renewed_without_a_failed_request \
+	faults::alone::without_any_manager_containers_come_back_and_a_rebooted_host_serves
 
 RELEASES = $(sort $(shell grep -rhoE '"[0-9a-f]{8}"' integration-tests/tests/clusters/upgrade*))
 
@@ -141,14 +143,19 @@ LOOPBACK_THREADS = 3
 HOST_THREADS = 30
 TOGETHER = $(MAKE) --no-print-directory --jobs --output-sync=target
 
-test: ## Fast and loopback tests, and a tour of the features on hosts (needs root or sudo).
-	$(call stages,test-prepare static test-fast test-loopback test-tour)
+test: ## Fast and loopback tests, packets on the kernel path, and a tour of the features on hosts (needs root or sudo).
+	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour)
 
 test-long: ## All tests that `make test` leaves out, except those on virtual machines (needs root or sudo, and micromamba).
 	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
-	$(call stages,test-prepare-long test-tour test-kernel test-docker test-other-hosts)
+	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts)
+
+# Only this selects a package: the unit tests of the workspace would need all crates.
+test-core: ## Units, scenarios and simulations of core. It builds no other crate.
+	SEED=$(or $(SEED),1) PROPTEST_RNG_SEED=$(or $(SEED),1) \
+		$(CARGO) test --package swarmlet-core --locked --no-fail-fast --lib --test simulated -- --quiet $(SKIP_LONG)
 
 test-fast: ## Units, properties and scenarios: for every change.
 	$(TEST) --no-run --lib --bin swarmlet $(SCENARIO_TESTS:%=--test %)
@@ -159,8 +166,11 @@ test-loopback: ## Managers, balancers and clusters of daemons, on loopback.
 	$(TEST) --no-run --lib $(CRATE_TESTS:%=--test %)
 	$(call stages,test-raft test-daemons test-crates)
 
+test-packets: test-prerequisites ## The kernel path with real packets, in network namespaces.
+	$(RUN_AS_ROOT) --test packets
+
 # One at a time. On two processors, two of these tests at once each take twice as long, and nodes miss heartbeats.
-test-tour: test-prerequisites ## One cluster of hosts under load uses the main features; the demo; acknowledged writes.
+test-tour: test-prerequisites ## One cluster of hosts under load uses the main features; the demo; acknowledged writes; a renewal; a reboot.
 	$(BUILD) --bins --test clusters
 	$(RUN_AS_ROOT) --test clusters -- $(TOUR) --test-threads=1
 
@@ -183,7 +193,7 @@ test-prerequisites:
 
 # What `make test` runs. The stages of `make test-long` build their other targets themselves.
 test-build:
-	$(TEST) --no-run --lib --bin swarmlet $(patsubst %,--test %,$(SCENARIO_TESTS) $(CRATE_TESTS) clusters)
+	$(TEST) --no-run --lib --bin swarmlet $(patsubst %,--test %,$(SCENARIO_TESTS) $(CRATE_TESTS) packets clusters)
 	$(BUILD) --bins --test clusters
 
 test-runner:
@@ -220,7 +230,7 @@ test-s3:
 	$(RUN) --test s3_servers
 
 test-kernel:
-	$(RUN_AS_ROOT) $(KERNEL_TESTS:%=--test %)
+	$(RUN_AS_ROOT) $(patsubst %,--test %,$(filter-out packets,$(KERNEL_TESTS)))
 	$(RUN_AS_ROOT) --lib $(CRATE_TESTS:%=--test %) -- as_root_
 
 ON_A_HOST = , "$(DEBUG)/hosts", "1"

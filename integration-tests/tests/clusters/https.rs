@@ -6,7 +6,7 @@ use std::{fs, thread};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use swarmlet_integration_tests::{Host, wait_until};
+use swarmlet_integration_tests::{Host, Image, wait_until};
 
 use crate::cluster::{Cluster, SOON};
 
@@ -16,7 +16,7 @@ const NAME: &str = "shop.example.com";
 const FILE: &str = r#"
 services:
   web:
-    image: programs
+    image: servers
     command: ["nginx", "-c", "/etc/site.conf"]
     tmpfs: ["/run", "/var/lib/nginx"]
     configs: [{source: server, target: /etc/site.conf}]
@@ -34,8 +34,8 @@ configs:
 "#;
 
 #[test]
-fn an_application_gets_https_and_is_updated_without_a_failed_request() -> Result<()> {
-    let cluster = Cluster::with_programs()?;
+fn an_application_is_updated_and_its_certificate_renewed_without_a_failed_request() -> Result<()> {
+    let cluster = Cluster::with_image(&Image::servers()?)?;
     cluster.make_swarm(1)?;
     let directory = cluster.hosts[0].namespace().directory().join("https");
     fs::create_dir_all(&directory)?;
@@ -75,6 +75,7 @@ fn an_application_gets_https_and_is_updated_without_a_failed_request() -> Result
         }
     }
 
+    let first = served_certificate(&cluster, &cluster.hosts[0], root)?;
     thread::scope(|scope| {
         let changes = scope.spawn(|| {
             cluster.swarmlet(&["service", "update", "--force", "shop_web"])?;
@@ -91,7 +92,27 @@ fn an_application_gets_https_and_is_updated_without_a_failed_request() -> Result
             ensure!(pages.lines().count() == 200, "{pages}");
         }
         changes.join().unwrap().map(drop)
-    })
+    })?;
+    for host in cluster.hosts.iter() {
+        wait_until(SOON, "the renewed certificate", || {
+            Ok((served_certificate(&cluster, host, root)? != first).then_some(()))
+        })?;
+    }
+    Ok(())
+}
+
+/// The serial number of the valid certificate that a host presents.
+fn served_certificate(cluster: &Cluster, host: &Host, root: &str) -> Result<String> {
+    let script = format!(
+        "set -o pipefail; openssl s_client -connect {}:443 -servername {NAME} -CAfile {root} -verify_hostname {NAME} \
+         -verify_return_error </dev/null | openssl x509 -noout -serial",
+        host.address()
+    );
+    cluster
+        .hosts
+        .client()
+        .run("bash", &["-c", &script])?
+        .success()
 }
 
 /// A running Pebble.
