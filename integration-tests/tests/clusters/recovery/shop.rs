@@ -28,7 +28,7 @@ pub(super) const IMAGE: &str = "127.0.0.1:9/official";
 const SET_OF_MANUAL: &str = "20261226T031500Z";
 
 pub(super) struct Database {
-    name: &'static str,
+    pub(super) name: &'static str,
     /// Keys of its service.
     keys: &'static str,
     /// Arguments of `env`. A statement follows.
