@@ -6,7 +6,10 @@ use std::{
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
     process::Child,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -44,6 +47,7 @@ pub struct Engine {
     control_group: String,
     containerd: Mutex<Option<Child>>,
     dockerd: Mutex<Option<Child>>,
+    live_restore: AtomicBool,
 }
 
 impl Engine {
@@ -57,6 +61,7 @@ impl Engine {
             control_group: format!("{}/{}", control_group(run), namespace.name()),
             containerd: Mutex::default(),
             dockerd: Mutex::default(),
+            live_restore: AtomicBool::new(false),
         };
         engine.start_again(namespace)?;
         Ok(engine)
@@ -181,12 +186,32 @@ impl Engine {
         Ok(())
     }
 
+    /// Changes the setting `live-restore` for the next start of dockerd, or its next reload by SIGHUP.
+    ///
+    /// # Errors
+    ///
+    /// If the configuration cannot be written.
+    pub fn set_live_restore(&self, is_on: bool) -> Result<()> {
+        self.live_restore.store(is_on, Ordering::Relaxed);
+        self.write_configuration()
+    }
+
+    /// A separate configuration, because dockerd would otherwise read the machine's. The registries of tests use plain
+    /// HTTP.
+    fn write_configuration(&self) -> Result<()> {
+        let live_restore = self.live_restore.load(Ordering::Relaxed);
+        let configuration = format!(
+            "{{\"insecure-registries\": [\"{SWITCHED}\"], \"live-restore\": {live_restore}}}\n"
+        );
+        Ok(fs::write(
+            self.directory.join("daemon.json"),
+            configuration,
+        )?)
+    }
+
     fn start_dockerd(&self, namespace: &Namespace) -> Result<()> {
         let at = |name: &str| self.directory.join(name).display().to_string();
-        // A separate configuration, because dockerd would otherwise read the machine's. The
-        // registries of tests use plain HTTP.
-        let configuration = format!("{{\"insecure-registries\": [\"{SWITCHED}\"]}}\n");
-        fs::write(self.directory.join("daemon.json"), configuration)?;
+        self.write_configuration()?;
         let mut dockerd = namespace.command("dockerd");
         dockerd
             .args(["--config-file", &at("daemon.json")])

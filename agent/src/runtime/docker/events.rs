@@ -13,7 +13,7 @@ use super::{CALL_DEADLINE, DockerRuntime, label, scope_labels};
 use crate::runtime::{Runtime, RuntimeError, RuntimeEvent, Scope};
 
 /// Pause before reconnecting. The engine's return should be noticed within a second.
-const RECONNECT: Duration = Duration::from_millis(500);
+pub(super) const RECONNECT: Duration = Duration::from_millis(500);
 
 /// Interval for checking that the engine is still there. A hanging engine may keep the stream open, which looks like
 /// a stream without events. The worker lists all containers more often than this, so nothing is missed meanwhile.

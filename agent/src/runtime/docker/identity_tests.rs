@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use super::fake_engine::{Reply, http, runtime};
 use super::*;
-use crate::runtime::ContainerState;
 use crate::worker::fake;
 
 /// Identifier of the default network, which identifies the current run of the engine.
@@ -19,7 +18,6 @@ struct Has {
     name: String,
     task: TaskId,
     state: &'static str,
-    engine_run: &'static str,
 }
 
 impl Has {
@@ -29,13 +27,12 @@ impl Has {
             name: task.container_name(),
             task: task.id.clone(),
             state: "running",
-            engine_run: THIS_RUN,
         }
     }
 
     fn labels(&self) -> Value {
         json!({ label::TASK: self.task.to_string(), label::TASK_NAME: "ng.1",
-            label::ENGINE_RUN: self.engine_run })
+            label::ENGINE_RUN: THIS_RUN })
     }
 
     fn networks(&self) -> Value {
@@ -61,7 +58,6 @@ impl Has {
 #[derive(Clone, Default)]
 struct Containers {
     has: Arc<Mutex<Vec<Has>>>,
-    live_restore: bool,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
@@ -89,8 +85,6 @@ impl Containers {
         let body = match asked.as_str() {
             "GET /containers/json" => Value::Array(has.iter().map(Has::summary).collect()),
             "GET /networks" => json!([{"Name": "bridge", "Id": THIS_RUN}]),
-            "GET /info" => json!({"LiveRestoreEnabled": self.live_restore, "NCPU": 1,
-                "MemTotal": 1, "ServerVersion": "1"}),
             _ => match has.iter().find(|has| asked.contains(has.id)) {
                 Some(found) => found.inspected(),
                 None => return http(("404 Not Found", r#"{"message":"No such container"}"#)),
@@ -189,40 +183,6 @@ async fn a_container_that_is_gone_gives_way_to_the_one_with_its_name() {
     runtime.recognize(&task.id, "first");
     assert_eq!(listed(&runtime).await, ["second"]);
     assert_eq!(inspected(&runtime, &task).await.unwrap().id, "second");
-}
-
-/// An engine that shuts down stops its containers, and many of them then exit with code 0.
-#[tokio::test]
-async fn what_the_engine_stopped_has_not_ended_by_itself() {
-    let task = fake::task(5, |_| {});
-    let before = Has {
-        state: "exited",
-        engine_run: "network-1",
-        ..Has::of(&task, "original")
-    };
-    let now = Has {
-        engine_run: THIS_RUN,
-        ..before.clone()
-    };
-    let ended = ContainerState::Exited {
-        code: 0,
-        reason: None,
-    };
-    let interrupted = ContainerState::Interrupted { code: 0 };
-    // With live-restore the engine does not stop its containers, so they ended while it was down.
-    for (has, live_restore, expected) in [
-        (&before, false, interrupted),
-        (&before, true, ended.clone()),
-        (&now, false, ended),
-    ] {
-        let containers = Containers {
-            live_restore,
-            ..Containers::new(std::slice::from_ref(has))
-        };
-        let (runtime, _directory) = containers.runtime();
-        let found = inspected(&runtime, &task).await.unwrap();
-        assert_eq!(found.state, expected);
-    }
 }
 
 /// The work grows with the number of changes, not with the number of containers.

@@ -112,6 +112,9 @@ impl DockerRuntime {
                 {
                     container.state = ContainerState::Interrupted { code };
                 }
+                if container.is_running() {
+                    self.restarts.note_running(&container.id);
+                }
                 self.exits.observe(&container);
                 Ok(Some(container))
             }
@@ -162,6 +165,7 @@ impl DockerRuntime {
         let own = self.own(scope_labels(scope)).await?;
         let ids: BTreeSet<&str> = own.iter().map(|found| found.id.as_str()).collect();
         self.cache.retain(&ids);
+        self.restarts.retain(&ids);
         let run = &Arc::new(Run::default());
         let looks: Vec<_> = own
             .into_iter()

@@ -78,6 +78,7 @@ use self::kills::Kills;
 use self::pulls::Pulls;
 use self::recent::Recent;
 use self::rotation::Unlimited;
+use self::shutdown::Restarts;
 use super::copy::ContainerFiles;
 use super::exec::{ExecCommand, Execution};
 use super::exits::Exits;
@@ -126,6 +127,7 @@ pub struct DockerRuntime {
     kills: Kills,
     cache: Cache,
     recent: Recent,
+    restarts: Restarts,
     /// The inspections that lists have requested.
     inspections: Requests,
     starts: Requests,
@@ -165,6 +167,7 @@ impl DockerRuntime {
             kills: Kills::default(),
             cache: Cache::default(),
             recent: Recent::default(),
+            restarts: Restarts::default(),
             inspections: Requests::default(),
             starts: Requests::default(),
             creations: Creations::default(),
@@ -352,7 +355,10 @@ impl Runtime for DockerRuntime {
     }
 
     fn events(&self, scope: &Scope) -> BoxStream<'static, RuntimeEvent> {
-        stream::select(self.exits.events(), events::stream(self.clone(), scope)).boxed()
+        let events = stream::select(self.exits.events(), events::stream(self.clone(), scope));
+        // It has no events itself, and runs as long as the others are read.
+        let watching = stream::once(self.clone().watch_restarts()).flat_map(|()| stream::empty());
+        stream::select(events, watching).boxed()
     }
 
     fn stop<'a>(

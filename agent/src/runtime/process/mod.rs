@@ -23,7 +23,7 @@ mod log_reader;
 mod log_writer;
 mod records;
 pub mod shim;
-mod stat;
+pub(super) mod stat;
 mod watch;
 
 use std::collections::BTreeMap;

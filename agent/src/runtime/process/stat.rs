@@ -10,7 +10,7 @@ pub(super) fn start_time(pid: u32) -> Option<u64> {
 }
 
 /// Returns an identifier of the machine's current boot; empty if the kernel does not provide one.
-pub(super) fn boot() -> String {
+pub(in crate::runtime) fn boot() -> String {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id");
     id.unwrap_or_default().trim().to_owned()
 }

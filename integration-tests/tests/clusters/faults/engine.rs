@@ -2,18 +2,19 @@
 
 use std::{
     collections::BTreeSet,
+    path::Path,
     thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{Result, ensure};
-use swarmlet_integration_tests::{Signal, alone, wait_until};
+use swarmlet_integration_tests::{Host, Signal, alone, wait_until};
 
 use super::{
     alone::{all_from, named_service, names, two_services},
     probe::{load, nothing_restarted, watch, within},
 };
-use crate::cluster::{Cluster, LATER, SOON, TaskLine};
+use crate::cluster::{Cluster, LATER, SOON, TaskLine, script};
 
 /// How long nothing may be rescheduled because of an engine that is away. This is twice the 7 s after which the tasks
 /// of a lost node are replaced.
@@ -218,4 +219,80 @@ fn an_engine_that_restarts_starts_its_tasks_again() {
     for host in cluster.hosts.iter() {
         cluster.answers(host, 80, &names("a")).unwrap();
     }
+}
+
+/// Changes `live-restore` of an engine that runs.
+fn reload(host: &Host, live_restore: bool) -> Result<()> {
+    host.engine().set_live_restore(live_restore)?;
+    host.signal(host.engine().dockerd()?, Signal::HUP)?;
+    wait_until(SOON, "the reload of the engine", || {
+        let shown = host.docker(&["info", "--format", "{{.LiveRestoreEnabled}}"])?;
+        Ok((shown.success()?.trim() == live_restore.to_string()).then_some(()))
+    })
+}
+
+/// Waits until the only task of the job runs in another container than `former`, and returns that container.
+fn job_runs(cluster: &Cluster, former: &str) -> Result<String> {
+    let host = &cluster.hosts[0];
+    wait_until(LATER, "a new container of the job", || {
+        let tasks = cluster.tasks(host, "job")?;
+        ensure!(tasks.len() == 1 && tasks[0].is("Running"), "{tasks:?}");
+        let running = host.docker(&["ps", "--quiet"])?.success()?;
+        let running = running.trim();
+        Ok((!running.is_empty() && running != former).then(|| running.to_owned()))
+    })
+}
+
+/// Lets a container exit with 0 while its engine is down.
+fn end_without_engine(host: &Host, container: &str) -> Result<()> {
+    let pid = host.docker(&["inspect", "--format", "{{.State.Pid}}", container])?;
+    let pid = pid.success()?.trim().to_owned();
+    host.stop_engine()?;
+    script(host, &format!("kill -TERM {pid}"))?;
+    wait_until(SOON, "the end of the container", || {
+        Ok((!Path::new("/proc").join(&pid).exists()).then_some(()))
+    })
+}
+
+#[test]
+fn live_restore_completes_only_a_job_that_no_shutdown_has_stopped() {
+    let mut cluster = Cluster::of(1).unwrap();
+    // The test changes the settings of the engine.
+    cluster.hosts.do_not_reuse();
+    cluster.make_swarm(1).unwrap();
+    let host = &cluster.hosts[0];
+    let job = "service create --detach --name job --mode replicated-job whoami";
+    let words: Vec<&str> = job.split(' ').collect();
+    cluster.swarmlet(&words).unwrap();
+    let mut container = job_runs(&cluster, "").unwrap();
+
+    // The setting after a reload, and at the next start. It is off at first.
+    for (reloaded, next) in [(None, true), (Some(false), true), (None, false)] {
+        if let Some(live_restore) = reloaded {
+            reload(host, live_restore).unwrap();
+        }
+        host.stop_engine().unwrap();
+        host.engine().set_live_restore(next).unwrap();
+        host.restart_engine().unwrap();
+        container = job_runs(&cluster, &container).unwrap();
+    }
+
+    // A host that shuts down stops the daemon and the engine, and then signals the remaining processes.
+    reload(host, true).unwrap();
+    cluster.kill_daemon(host).unwrap();
+    end_without_engine(host, &container).unwrap();
+    host.restart_engine().unwrap();
+    cluster.start_daemon(host).unwrap();
+    container = job_runs(&cluster, &container).unwrap();
+
+    // The daemon sees that this engine stops no container, although it has started without the setting.
+    reload(host, false).unwrap();
+    host.stop_engine().unwrap();
+    host.restart_engine().unwrap();
+    container = job_runs(&cluster, &container).unwrap();
+    reload(host, true).unwrap();
+    end_without_engine(host, &container).unwrap();
+    host.restart_engine().unwrap();
+    cluster.wait_for_task("job", "Complete", "").unwrap();
+    assert_eq!(cluster.tasks(host, "job").unwrap().len(), 1);
 }
