@@ -30,7 +30,7 @@ use swarmlet_proto::transport::Caller;
 
 use crate::access::Refusal;
 use crate::dialer::Dialer;
-use crate::raft::{Leadership, Raft};
+use crate::raft::{Leadership, ProposeError, Raft};
 use crate::request;
 use crate::status::{NO_LEADER, NOT_LEADER_KEY};
 
@@ -119,8 +119,11 @@ pub(crate) async fn readable<T>(
     if request.extensions().get::<MayBeStale>().is_some() {
         return Ok(raft.state());
     }
-    let state = raft.linearizable().await;
-    state.map_err(|error| crate::status::of_read(&error))
+    match raft.linearizable().await {
+        // The user must be able to look for the cause, and gets a warning with the answer.
+        Err(ProposeError::DisksFull(_)) => Ok(raft.state()),
+        state => state.map_err(|error| crate::status::of_read(&error)),
+    }
 }
 
 /// The middleware between the access check and the services.

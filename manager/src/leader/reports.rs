@@ -6,7 +6,7 @@ use std::time::Instant;
 use tonic::Status;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::NodeId;
+use swarmlet_core::model::{Node, NodeId};
 use swarmlet_core::schema::{self, Asked, Feature};
 use swarmlet_core::state::State;
 use swarmlet_core::volumes;
@@ -67,20 +67,22 @@ impl Intake {
         }
         commands.retain(|it| !schema::is_early(&state, self.features, Asked::Command(it)));
         let commands = commands.into_iter().map(Into::into).collect();
-        propose::in_order(&self.raft, commands, |_, result| {
+        let written = propose::in_order(&self.raft, commands, |_, result| {
             if let Err(reason) = result {
                 // The task or the node was removed meanwhile, or a later status is known.
                 tracing::debug!(%reason, "report ignored");
             }
         })
-        .await?;
+        .await;
         // A node that sends its description counts as heard only after the description is in the state. Otherwise the
         // node could become ready earlier, and a task might be placed by a description that was only guessed.
+        // A node that is ready stays so while nothing can be written, or it would lose its tasks with the next write.
+        let counts = |node| written.is_ok() || state.node(node).is_some_and(Node::is_ready);
         let introduced = batch
             .iter()
-            .filter(|(_, report)| report.description.is_some());
+            .filter(|(node, report)| report.description.is_some() && counts(node));
         self.volatile.take(introduced, Instant::now());
-        Ok(())
+        written
     }
 }
 

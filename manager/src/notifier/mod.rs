@@ -1,8 +1,10 @@
 //! Posts notifications to the URL of `cluster update --notify`, and pings that of `--notify-ping`, while this manager leads.
 //!
 //! `core::notifications` has the design and all decisions. `webhook` has the message and the request, and `service` the
-//! calls of users. This loop is separate from the control loop, which never waits for a network.
+//! calls of users. `full_disks` posts the one failure that the log cannot record. These loops are separate from the control
+//! loop, which never waits for a network.
 
+mod full_disks;
 mod service;
 mod webhook;
 
@@ -10,8 +12,8 @@ use std::time::Duration;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::events::{Begin, Event, Kind};
-use swarmlet_core::model::{Notifier, OperationKind, Version};
-use swarmlet_core::notifications::{self, LOOK_BACK};
+use swarmlet_core::model::{Content, Notifier, OperationKind, Version};
+use swarmlet_core::notifications::{self, LOOK_BACK, Message};
 use swarmlet_core::state::State;
 use swarmlet_http_client::HttpClient;
 use tokio::time::{Instant, sleep};
@@ -43,7 +45,8 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
             sleep(ROUND).await;
             let state = raft.state();
             let notifier = state.notifier().filter(|_| leads(&raft));
-            if notifier.is_none_or(|it| it.ping.is_none()) {
+            // A cluster that cannot write heals nothing, so the receiver must raise its alarm.
+            if notifier.is_none_or(|it| it.ping.is_none()) || raft.full_disks().is_some() {
                 pinged = None;
             } else if pinged.is_none_or(|at: Instant| at.elapsed() + ROUND >= PING) {
                 pinged = ping(&raft, &client).await;
@@ -68,7 +71,8 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
             }
         }
     };
-    stop.run_until_cancelled(work).await;
+    let both = async { tokio::join!(work, full_disks::run(&raft)) };
+    stop.run_until_cancelled(both).await;
 }
 
 /// Tells the user that a backup, a restore or a move has failed. `what` is `cluster` or `volume NAME`; `reason` must contain no secret.
@@ -119,11 +123,7 @@ async fn round(raft: &Raft, cursor: &mut Version) -> Result<(), Refused> {
     let Some((url, message)) = begun else {
         return Ok(());
     };
-    let body = webhook::body(&name(&raft.state()), &message);
-    let result = webhook::post(&url, body).await;
-    if let Err(error) = &result {
-        tracing::warn!(error, "cannot deliver a notification");
-    }
+    let result = post(raft, &url, &message).await;
     let ended = edit(raft, |notifier, _| {
         // The failure of an earlier receiver says nothing about the present one.
         if result.is_ok() || notifier.url == url {
@@ -131,6 +131,12 @@ async fn round(raft: &Raft, cursor: &mut Version) -> Result<(), Refused> {
         }
     });
     ended.await.map(drop)
+}
+
+async fn post(raft: &Raft, url: &Content, message: &Message) -> Result<(), String> {
+    let body = webhook::body(&name(&raft.state()), message);
+    let result = webhook::post(url, body).await;
+    result.inspect_err(|error| tracing::warn!(error, "cannot deliver a notification"))
 }
 
 /// The events of services after a log entry, and the last entry that was read.

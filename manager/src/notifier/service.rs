@@ -103,7 +103,8 @@ impl Notifications for NotificationsService {
         request: Request<v1::NotifierRequest>,
     ) -> Result<Response<v1::ListFindingsResponse>, Status> {
         let state = readable(&self.raft, &request).await?;
-        let found = findings::all(&state, self.raft.now());
+        let mut found = findings::all(&state, self.raft.now());
+        found.extend(self.raft.full_disks().as_ref().map(findings::of_full_disks));
         let findings = found.iter().map(Into::into).collect();
         Ok(Response::new(v1::ListFindingsResponse { findings }))
     }

@@ -3,7 +3,8 @@
 //! A failed write stops the replica, so full disks would stop one leader after the other. Proposals are refused while
 //! there is still room for writes in progress, for the next snapshot and for an administrator to clean up. They are
 //! accepted again as soon as there is enough room. A follower with a full disk stores no entries but keeps following
-//! its leader. The other managers can commit the entries, and send them again later.
+//! its leader. The other managers can commit the entries, and send them again later. [`super::full_disks`] has what a
+//! leader does.
 //!
 //! Free space is checked before each write, because another program may fill a disk within milliseconds. The periodic
 //! checks serve a manager that receives no writes.
@@ -13,18 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use swarmlet_core::disk_space::{FOLLOWER_FLOOR_BYTES, LEADER_FLOOR_BYTES};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ProposeError;
 use super::reserve;
 
-/// Space that must stay free: room for dozens of the largest entries, a snapshot of a large cluster and the store's
-/// own growth.
-const FLOOR_BYTES: u64 = 64 << 20;
-/// The same limit for entries from a leader. It is lower, so a leader with a disk of the same size stops before its
-/// followers do, and tells the user.
-const FOLLOWERS_FLOOR_BYTES: u64 = FLOOR_BYTES / 2;
 /// Interval of the periodic checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for reading the free space. A slower disk hangs, and the writes themselves will detect that.
@@ -51,13 +47,18 @@ impl FreeSpace {
     /// Refuses a proposal while there is too little space.
     pub(crate) async fn for_proposal(&self) -> Result<(), ProposeError> {
         self.look().await;
-        self.check(FLOOR_BYTES)
+        self.check(LEADER_FLOOR_BYTES)
     }
 
     /// Refuses entries from a leader while there is too little space.
     pub(crate) async fn for_replication(&self) -> Result<(), ProposeError> {
         self.look().await;
-        self.check(FOLLOWERS_FLOOR_BYTES)
+        self.check(FOLLOWER_FLOOR_BYTES)
+    }
+
+    /// The result of the last check; `None` before the first one.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        Some(self.free.load(Ordering::Relaxed)).filter(|free| *free != u64::MAX)
     }
 
     fn check(&self, floor: u64) -> Result<(), ProposeError> {
@@ -72,6 +73,10 @@ impl FreeSpace {
     }
 
     async fn look(&self) {
+        #[cfg(test)]
+        if let Some(free) = super::tests::disk::free_bytes(&self.dir) {
+            return self.note(free);
+        }
         let dir = self.dir.clone();
         // A disk that hangs must not block anything else.
         let found = super::blocking::run(move || rustix::fs::statvfs(&dir));
@@ -88,7 +93,8 @@ impl FreeSpace {
         if free == u64::MAX {
             return;
         }
-        let held = tokio::task::spawn_blocking(move || reserve::hold(&dir, free, FLOOR_BYTES));
+        let held =
+            tokio::task::spawn_blocking(move || reserve::hold(&dir, free, LEADER_FLOOR_BYTES));
         if let Ok(Ok(Err(error))) = tokio::time::timeout(PATIENCE, held).await {
             tracing::debug!(%error, "cannot reserve disk space for the log");
         }
@@ -96,12 +102,15 @@ impl FreeSpace {
 
     fn note(&self, free: u64) {
         let before = self.free.swap(free, Ordering::Relaxed);
-        match (before < FLOOR_BYTES, free < FLOOR_BYTES) {
+        match (before < LEADER_FLOOR_BYTES, free < LEADER_FLOOR_BYTES) {
             (false, true) => {
-                tracing::error!(free, "too little free disk space: writes are refused")
+                tracing::error!(
+                    free,
+                    "too little free disk space: this manager cannot write as the leader"
+                )
             }
             (true, false) => {
-                tracing::info!(free, "enough free disk space again: writes are accepted")
+                tracing::info!(free, "enough free disk space again")
             }
             _ => {}
         }
@@ -141,18 +150,21 @@ mod tests {
             .unwrap();
         stop.cancel();
         for (free, expected) in [
-            (FLOOR_BYTES - 1, Some((63, 64))),
+            (LEADER_FLOOR_BYTES - 1, Some((63, 64))),
             (0, Some((0, 64))),
-            (FLOOR_BYTES, None),
+            (LEADER_FLOOR_BYTES, None),
         ] {
             space.note(free);
-            let refused = space.check(FLOOR_BYTES).err().map(|error| match error {
-                ProposeError::NoSpace {
-                    free_mib,
-                    floor_mib,
-                } => (free_mib, floor_mib),
-                other => panic!("{other}"),
-            });
+            let refused = space
+                .check(LEADER_FLOOR_BYTES)
+                .err()
+                .map(|error| match error {
+                    ProposeError::NoSpace {
+                        free_mib,
+                        floor_mib,
+                    } => (free_mib, floor_mib),
+                    other => panic!("{other}"),
+                });
             assert_eq!(refused, expected, "{free} bytes");
         }
     }

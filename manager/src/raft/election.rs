@@ -20,15 +20,18 @@ use openraft::error::Fatal;
 use openraft::raft::VoteRequest;
 use openraft::{RaftState, ServerState};
 use serde::{Deserialize, Serialize};
+use swarmlet_core::disk_space::{self, LEADER_FLOOR_BYTES};
 use swarmlet_core::random::Random;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::disk_space::FreeSpace;
 use super::handover::Summons;
 use super::incarnation::Incarnation;
 use super::leadership::{self, Metrics, Office, has_quorum};
 use super::network::{Client, Network};
+use super::peer_disks::PeerDisks;
 use super::peer_liveness::PeerLiveness;
 use super::slack::Slack;
 use super::types::{Consensus, LogId, Peer, Vote};
@@ -103,6 +106,10 @@ impl Voter {
         &self.liveness.slack
     }
 
+    pub(crate) fn disks(&self) -> &PeerDisks {
+        &self.liveness.disks
+    }
+
     /// Starts an election because the leader asks for it. Returns whether it does. It refuses a leader of an earlier
     /// term, and refuses if entries are missing, because it would not be elected.
     pub(crate) async fn take_over(&self, summons: Summons) -> Result<bool, Fatal<u64>> {
@@ -143,6 +150,7 @@ pub(crate) struct Election {
     pub(crate) voter: Voter,
     pub(crate) network: Network,
     pub(crate) incarnation: Arc<Incarnation>,
+    pub(crate) space: Arc<FreeSpace>,
     /// Range of the random pause, which makes it unlikely that two managers start an election at the same time.
     pub(crate) pause: Range<Duration>,
     pub(crate) seed: u64,
@@ -219,7 +227,12 @@ impl Election {
         };
         // A restarted manager may have been left behind by a disaster recovery, together with a majority that does
         // not know of it either. So it waits for the answers of all voters before its first election.
-        let hears_all = !before.took_part;
+        // A full manager waits for them too, because each answer tells who has room.
+        let is_full = self
+            .space
+            .free_bytes()
+            .is_some_and(|free| free < LEADER_FLOOR_BYTES);
+        let hears_all = !before.took_part || is_full;
         let deadline = 2 * self.voter.lease + self.voter.slack().get();
         let ask = |client: Client| async move {
             matches!(client.would_grant(question, deadline).await, Ok(true))
@@ -228,7 +241,7 @@ impl Election {
             tracing::debug!("too few managers would vote for this one");
             return Ok(());
         }
-        if self.incarnation.superseded().is_some() {
+        if self.incarnation.superseded().is_some() || !self.may_stand(before.silence) {
             return Ok(());
         }
         // A leader or candidate was heard meanwhile. Do not disturb it.
@@ -252,6 +265,17 @@ impl Election {
             }
         }
         self.voter.consensus.trigger().elect().await
+    }
+
+    fn may_stand(&self, silence: Duration) -> bool {
+        let raft_ids = voters(&self.voter.consensus.metrics().borrow());
+        let voters = self
+            .voter
+            .liveness
+            .voters(raft_ids, self.space.free_bytes());
+        // Slow managers need longer for their own elections.
+        let leaderless_for = silence.saturating_sub(2 * self.voter.slack().get());
+        disk_space::may_stand(self.raft_id, &voters, leaderless_for)
     }
 
     /// Asks all voters at once. Returns as soon as enough have agreed, or when all have answered or timed out.

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use openraft::error::Fatal;
+use swarmlet_core::disk_space::FullDisks;
 use swarmlet_core::recovery::RecoveryError;
 use swarmlet_proto::durable::Unreadable;
 use swarmlet_proto::format::NewerFormat;
@@ -148,7 +149,7 @@ pub enum ProposeError {
         /// Size limit in bytes.
         limit: usize,
     },
-    /// The disk is almost full. Nothing was written.
+    /// The disk is almost full. Nothing was written. Leaders recognize a full follower by the start of this text.
     #[error(
         "the disk of this manager has {free_mib} MiB left, and writes are refused below \
          {floor_mib} MiB: free up disk space"
@@ -159,6 +160,12 @@ pub enum ProposeError {
         /// Required free space in MiB.
         floor_mib: u64,
     },
+    /// No manager can write as the leader. Nothing was written.
+    #[error("{0}")]
+    DisksFull(FullDisks),
+    /// Too few managers had room for the entry. The outcome is unknown.
+    #[error("{0}; this change may still take effect then")]
+    Unstored(FullDisks),
     /// Storage failed on this manager. The outcome is unknown.
     #[error("this manager's Raft storage has failed: {0}")]
     Storage(String),

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use serde::{Deserialize, Serialize};
+use swarmlet_core::disk_space;
 use tokio::time::{sleep, timeout};
 
 use super::batch::{Batcher, from_fatal};
@@ -82,7 +83,7 @@ impl HandOver {
         self.succeeded().await
     }
 
-    /// Waits for a voter that answers and has all entries.
+    /// Waits for a voter that answers, has all entries, and has room to lead.
     async fn successor(&self) -> Result<(u64, Peer), ProposeError> {
         let mut metrics = self.raft.metrics();
         loop {
@@ -96,16 +97,17 @@ impl HandOver {
 
     fn find_successor(&self, metrics: &Metrics) -> Option<(u64, Peer)> {
         let replication = metrics.replication.as_ref()?;
-        let reachable = self.liveness.reachable();
         let is_current = |raft_id: &u64| {
             let matched = replication.get(raft_id).copied().flatten();
             matched.map(|matched| matched.index) == metrics.last_log_index
         };
         // During a change, the successor must be a voter after the change as well.
-        let mut others = voters(metrics).into_iter();
-        let (raft_id, address) = others.find(|(raft_id, _)| {
-            *raft_id != self.raft_id && reachable.contains(raft_id) && is_current(raft_id)
-        })?;
+        let voters = voters(metrics);
+        let current = self
+            .liveness
+            .voters(voters.keys().copied().filter(is_current), None);
+        let raft_id = disk_space::successor(self.raft_id, &current)?;
+        let address = *voters.get(&raft_id)?;
         Some((raft_id, Peer { address }))
     }
 

@@ -22,6 +22,7 @@
 //! - A message from another incarnation of the cluster is refused ([`incarnation`]). So managers that were left behind by
 //!   a disaster recovery ([`go_on_alone`]) have no influence any more.
 //! - A leader never removes itself from the voters. It transfers its leadership first ([`handover`]).
+//! - A leader with a full disk hands over. If no manager can write, each one knows whose disks are full ([`full_disks`]).
 //! - A manager does not participate while another manager with the same number runs elsewhere ([`duplicate`]).
 //! - Slow links and processors make the time limits longer, and cause no election ([`slack`], [`replication`]).
 //! - No manager leads after its start without an election. Current reads ([`Raft::linearizable`]) always ask a
@@ -36,6 +37,7 @@ mod election;
 mod error;
 mod events;
 mod fingerprint;
+mod full_disks;
 mod handover;
 mod incarnation;
 mod leadership;
@@ -44,6 +46,7 @@ mod machine;
 mod members;
 mod network;
 mod open;
+mod peer_disks;
 mod peer_liveness;
 mod quorum_check;
 mod recovery;
@@ -185,8 +188,12 @@ impl Raft {
         if self.office() == Office::Isolated {
             return Err(ProposeError::NoQuorum);
         }
-        self.inner.space.for_proposal().await?;
-        self.inner.batcher.propose(proposal).await
+        self.check_disks().await?;
+        tokio::select! {
+            biased;
+            result = self.inner.batcher.propose(proposal) => result,
+            error = self.unstored() => Err(error),
+        }
     }
 
     /// The state after the last entry that was applied on this manager. It may be outdated on a follower, or on a
@@ -225,7 +232,9 @@ impl Raft {
     /// # Errors
     ///
     /// [`ProposeError::NotLeader`], or [`ProposeError::NoQuorum`] if too few managers confirm that this one leads.
+    /// [`ProposeError::DisksFull`] if this manager has not been able to write since its election.
     pub async fn linearizable(&self) -> Result<Arc<State>, ProposeError> {
+        self.check_first_entry()?;
         let began = Instant::now();
         let confirmed = async {
             match self.inner.consensus.ensure_linearizable().await {

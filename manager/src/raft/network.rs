@@ -18,12 +18,13 @@ use swarmlet_proto::{expelled, v1};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use super::election::Question;
 use super::fingerprint::{Excerpt, Query};
 use super::handover::Summons;
 use super::incarnation::Incarnation;
+use super::peer_disks;
 use super::peer_liveness::PeerLiveness;
 use super::server::MESSAGE_LIMIT_BYTES;
 use super::time::Time;
@@ -218,9 +219,9 @@ impl Client {
     async fn send(&self, call: Call, body: Bytes, deadline: Duration) -> Result<Bytes, Status> {
         let late = || Status::new(Code::DeadlineExceeded, "no response before the deadline");
         if body.len() > SMALL_BYTES {
-            // A message for a lost manager fills no queue.
-            let is_reachable = self.network.liveness.reachable().contains(&self.target);
-            let _counted = is_reachable.then(|| self.network.large.try_acquire());
+            // A message for a lost manager fills no queue. Repetitions for a full one must not delay elections.
+            let counts = self.network.liveness.takes_entries(self.target);
+            let _counted = counts.then(|| self.network.large.try_acquire());
             let channel = self.connected().large.clone();
             return timeout(deadline, self.exchange(channel, call, body))
                 .await
@@ -247,6 +248,10 @@ impl Client {
             time_ms: matches!(call, Call::Append).then(|| self.network.time.now().0),
             slack_ms: self.network.slack().as_millis().try_into().unwrap_or(0),
         };
+        let (mut message, liveness) = (Request::new(message), &self.network.liveness);
+        if matches!(call, Call::Append) {
+            liveness.disks.add_full(message.metadata_mut());
+        }
         let mut client = RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_LIMIT_BYTES)
             .max_encoding_message_size(MESSAGE_LIMIT_BYTES);
@@ -257,9 +262,18 @@ impl Client {
             Call::Compare => client.compare(message).await,
             Call::Vote => client.vote(message).await,
             Call::Snapshot => client.snapshot(message).await,
-        }?;
+        };
+        match &answer {
+            Ok(answer) => liveness.disks.hear_answer(self.target, answer.metadata()),
+            // The manager still follows. A leader that counted it as lost could not say why nothing is written.
+            Err(refusal) if peer_disks::is_refusal(refusal) => {
+                liveness.disks.hear_refusal(self.target, refusal);
+                liveness.answered(self.target);
+            }
+            Err(status) => return Err(status.clone()),
+        }
         self.line().silent_since = None;
-        Ok(answer.into_inner().body)
+        Ok(answer?.into_inner().body)
     }
 
     /// Returns the line for a call, with new connections if the last calls were all unanswered.

@@ -1,6 +1,7 @@
 //! Starts a manager's Raft node from its files.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,10 +91,10 @@ impl Raft {
         };
         let inner = Inner {
             raft_id,
-            liveness: Arc::clone(&liveness),
-            incarnation: Arc::clone(&incarnation),
+            liveness,
+            incarnation,
             network: network.clone(),
-            voter: voter.clone(),
+            voter,
             batcher,
             members: Members::new(hand_over),
             marks: marks.clone(),
@@ -101,41 +102,56 @@ impl Raft {
             comparison: Comparison {
                 raft_id,
                 raft: consensus.clone(),
-                network: network.clone(),
-                marks: marks.clone(),
+                network,
+                marks,
             },
             space: FreeSpace::watch(config.dir.clone(), stop.clone()),
             time,
             state,
             leadership: leadership.subscribe(),
-            stop: stop.clone(),
-            consensus: consensus.clone(),
+            stop,
+            consensus,
         };
+        let raft = Self {
+            inner: Arc::new(inner),
+        };
+        raft.spawn_tasks(&config, shortest..lease, leadership);
+        Ok(raft)
+    }
+
+    /// `pause` is the range of the random pause before an election.
+    fn spawn_tasks(
+        &self,
+        config: &RaftConfig,
+        pause: Range<Duration>,
+        leadership: watch::Sender<Leadership>,
+    ) {
+        let (inner, stop) = (&self.inner, || self.inner.stop.clone());
         let election = Election {
-            raft_id,
-            voter: voter.clone(),
-            network,
-            incarnation: Arc::clone(&incarnation),
-            pause: shortest..lease,
+            raft_id: inner.raft_id,
+            voter: inner.voter.clone(),
+            network: inner.network.clone(),
+            incarnation: Arc::clone(&inner.incarnation),
+            space: Arc::clone(&inner.space),
+            pause,
             seed: config.seed,
         };
-        tokio::spawn(election.run(stop.clone()));
-        tokio::spawn(marks.run(stop.clone()));
-        tokio::spawn(end_of_part(incarnation, consensus.clone(), stop.clone()));
-        let (watched, heartbeat) = (Arc::clone(&liveness), config.heartbeat);
+        tokio::spawn(election.run(stop()));
+        tokio::spawn(inner.marks.clone().run(stop()));
+        let incarnation = Arc::clone(&inner.incarnation);
+        tokio::spawn(end_of_part(incarnation, inner.consensus.clone(), stop()));
+        let (watched, heartbeat) = (Arc::clone(&inner.liveness), config.heartbeat);
         let timers = async move { watched.slack.watch(heartbeat).await };
-        tokio::spawn(stop.clone().run_until_cancelled_owned(timers));
+        tokio::spawn(stop().run_until_cancelled_owned(timers));
+        tokio::spawn(stop().run_until_cancelled_owned(self.clone().watch_disks()));
         let follow = Follow {
-            raft: consensus,
-            liveness,
-            voter,
-            heartbeat: config.heartbeat,
+            raft: inner.consensus.clone(),
+            liveness: Arc::clone(&inner.liveness),
+            voter: inner.voter.clone(),
+            heartbeat,
             patience: config.election.1,
         };
-        tokio::spawn(leadership::follow(follow, leadership, stop));
-        Ok(Self {
-            inner: Arc::new(inner),
-        })
+        tokio::spawn(leadership::follow(follow, leadership, stop()));
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use swarmlet_core::disk_space::Voter;
 use tokio::time::Instant;
 
+use super::peer_disks::PeerDisks;
 use super::slack::Slack;
 use super::types::Vote;
 
@@ -19,6 +21,7 @@ pub(crate) struct PeerLiveness {
     /// The vote and the start of the latest append that each manager has accepted.
     followed: Mutex<BTreeMap<u64, (Vote, Instant)>>,
     pub(crate) slack: Slack,
+    pub(crate) disks: PeerDisks,
 }
 
 impl PeerLiveness {
@@ -29,6 +32,7 @@ impl PeerLiveness {
             answered: Mutex::default(),
             followed: Mutex::default(),
             slack: Slack::default(),
+            disks: PeerDisks::default(),
         }
     }
 
@@ -68,9 +72,40 @@ impl PeerLiveness {
         self.those(|at| now.duration_since(at) <= patience)
     }
 
-    /// Returns the managers that answered after `moment`, including this one.
+    /// Returns the managers that answered after `moment` and have room for entries, including this one.
     pub(crate) fn since(&self, moment: Instant) -> BTreeSet<u64> {
-        self.those(|at| at > moment)
+        let answered = self.voters(self.those(|at| at > moment), None).into_iter();
+        answered
+            .filter(Voter::can_store)
+            .map(|voter| voter.raft_id)
+            .collect()
+    }
+
+    /// Whether another manager answered recently and has room for entries.
+    pub(crate) fn takes_entries(&self, raft_id: u64) -> bool {
+        let found = self.voters([raft_id], None);
+        found
+            .iter()
+            .all(|voter| voter.is_reachable && voter.can_store())
+    }
+
+    /// Describes managers for the decisions about full disks.
+    pub(crate) fn voters(
+        &self,
+        raft_ids: impl IntoIterator<Item = u64>,
+        own_free_bytes: Option<u64>,
+    ) -> Vec<Voter> {
+        let reachable = self.reachable();
+        let voter = |raft_id| Voter {
+            raft_id,
+            is_reachable: reachable.contains(&raft_id),
+            free_bytes: if raft_id == self.own {
+                own_free_bytes
+            } else {
+                self.disks.free_bytes(raft_id)
+            },
+        };
+        raft_ids.into_iter().map(voter).collect()
     }
 
     fn those(&self, counts: impl Fn(Instant) -> bool) -> BTreeSet<u64> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::RaftError;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swarmlet_core::model::Timestamp;
@@ -19,6 +19,7 @@ use super::election::Voter;
 use super::error::ProposeError;
 use super::fingerprint::Marks;
 use super::incarnation::Incarnation;
+use super::peer_disks;
 use super::time::Time;
 use super::types::{Consensus, TypeConfig};
 use super::wire::{self, Ends, WireError};
@@ -64,18 +65,29 @@ impl RaftService {
 
     /// Handles an append on a full disk: stores no entries, but records that there is a leader.
     ///
-    /// After the refusal the leader pauses, and sends the entries again until there is room. Meanwhile it counts this
-    /// manager as unreachable, because this manager cannot contribute to a quorum.
-    async fn follow_only(&self, message: Append, full: &ProposeError) -> Status {
+    /// After the refusal the leader pauses, and sends the entries again until there is room.
+    async fn follow_only(
+        &self,
+        message: Append,
+        full: &ProposeError,
+    ) -> Result<Response<v1::RaftMessage>, Status> {
         let heard = Append {
             leader_commit: message.leader_commit.min(message.prev_log_id),
             entries: Vec::new(),
             ..message
         };
         match self.raft.append_entries(heard).await {
-            Ok(_) => Status::resource_exhausted(full.to_string()),
-            Err(error) => Status::internal(error.to_string()),
+            // A former leader would take a refusal for a sign that this manager follows it.
+            answer @ Ok(AppendEntriesResponse::HigherVote(_)) => self.encode(&answer),
+            Ok(_) => Err(self.refusal(full)),
+            Err(error) => Err(Status::internal(error.to_string())),
         }
+    }
+
+    fn refusal(&self, full: &ProposeError) -> Status {
+        let mut status = Status::resource_exhausted(full.to_string());
+        peer_disks::add_free(status.metadata_mut(), self.space.free_bytes());
+        status
     }
 
     fn ends(&self) -> Ends {
@@ -85,12 +97,12 @@ impl RaftService {
         }
     }
 
-    fn decode<T: DeserializeOwned>(&self, request: Request<v1::RaftMessage>) -> Result<T, Status> {
+    fn decode<T: DeserializeOwned>(&self, request: &Request<v1::RaftMessage>) -> Result<T, Status> {
         if let Some(superseded) = self.incarnation.superseded() {
             let refusal = Status::failed_precondition(superseded.to_string());
             return Err(expelled::superseded(refusal, superseded.incarnation));
         }
-        wire::decode(self.ends(), &request.into_inner().body).map_err(|error| {
+        wire::decode(self.ends(), &request.get_ref().body).map_err(|error| {
             let text = error.to_string();
             match error {
                 WireError::Incarnation { theirs, own } if theirs < own => {
@@ -104,11 +116,13 @@ impl RaftService {
     fn encode<T: Serialize>(&self, answer: &T) -> Result<Response<v1::RaftMessage>, Status> {
         let body = wire::encode(self.ends(), answer)
             .map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(v1::RaftMessage {
+        let mut response = Response::new(v1::RaftMessage {
             slack_ms: 0,
             body,
             time_ms: None,
-        }))
+        });
+        peer_disks::add_free(response.metadata_mut(), self.space.free_bytes());
+        Ok(response)
     }
 }
 
@@ -129,7 +143,8 @@ impl v1::raft_server::Raft for RaftService {
             slack_ms,
             ..
         } = *request.get_ref();
-        let message: Append = self.decode(request)?;
+        let message: Append = self.decode(&request)?;
+        self.voter.disks().hear_full(request.metadata());
         self.voter.slack().hear(Duration::from_millis(slack_ms));
         if let Some(time) = time {
             self.time.hear(Timestamp(time));
@@ -137,7 +152,7 @@ impl v1::raft_server::Raft for RaftService {
         if !message.entries.is_empty()
             && let Err(full) = self.space.for_replication().await
         {
-            return Err(self.follow_only(message, &full).await);
+            return self.follow_only(message, &full).await;
         }
         self.encode(&self.raft.append_entries(message).await)
     }
@@ -146,7 +161,7 @@ impl v1::raft_server::Raft for RaftService {
         &self,
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
-        let question = self.decode(request)?;
+        let question = self.decode(&request)?;
         let answer = self.voter.would_grant(question).await;
         self.encode(&answer.map_err(RaftError::<u64>::Fatal))
     }
@@ -155,7 +170,7 @@ impl v1::raft_server::Raft for RaftService {
         &self,
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
-        let query = self.decode(request)?;
+        let query = self.decode(&request)?;
         let answer = self.marks.answer(query).await;
         self.encode(&Ok::<_, RaftError<u64>>(answer))
     }
@@ -164,7 +179,7 @@ impl v1::raft_server::Raft for RaftService {
         &self,
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
-        let summons = self.decode(request)?;
+        let summons = self.decode(&request)?;
         let answer = self.voter.take_over(summons).await;
         self.encode(&answer.map_err(RaftError::<u64>::Fatal))
     }
@@ -173,7 +188,7 @@ impl v1::raft_server::Raft for RaftService {
         &self,
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
-        let message = self.decode(request)?;
+        let message = self.decode(&request)?;
         self.encode(&self.raft.vote(message).await)
     }
 
@@ -181,9 +196,9 @@ impl v1::raft_server::Raft for RaftService {
         &self,
         request: Request<v1::RaftMessage>,
     ) -> Result<Response<v1::RaftMessage>, Status> {
-        let chunk: wire::Chunk = self.decode(request)?;
+        let chunk: wire::Chunk = self.decode(&request)?;
         if let Err(full) = self.space.for_replication().await {
-            return Err(Status::resource_exhausted(full.to_string()));
+            return Err(self.refusal(&full));
         }
         self.encode(&self.raft.install_snapshot(chunk.into()).await)
     }

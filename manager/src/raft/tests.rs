@@ -6,6 +6,7 @@ pub(super) mod commands;
 pub(super) mod disk;
 mod elections;
 mod faults;
+mod full_disks;
 mod fuzz;
 pub(super) mod network;
 mod oracle;

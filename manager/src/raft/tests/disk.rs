@@ -1,4 +1,4 @@
-//! Simulates slow disks, and disks that lose power at a given write.
+//! Simulates slow disks, full disks, and disks that lose power at a given write.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +14,7 @@ struct Disk {
     delay: Duration,
     cut: Option<PowerCut>,
     dead: bool,
+    free_bytes: Option<u64>,
 }
 
 /// When a manager loses power. Nothing is written afterwards.
@@ -28,6 +29,16 @@ pub(in crate::raft) struct PowerCut {
 /// Makes each sync of a log take longer by `delay`.
 pub(in crate::raft) fn slow_down(dir: &Path, delay: Duration) {
     disks().entry(dir.to_owned()).or_default().delay = delay;
+}
+
+/// Makes a disk report this free space.
+pub(in crate::raft) fn leave_free(dir: &Path, mib: u64) {
+    disks().entry(dir.to_owned()).or_default().free_bytes = Some(mib << 20);
+}
+
+/// The free space of a disk, if a test has set it.
+pub(in crate::raft) fn free_bytes(dir: &Path) -> Option<u64> {
+    disks().get(dir)?.free_bytes
 }
 
 /// Makes a manager lose power at one of its next writes.

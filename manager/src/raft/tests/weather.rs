@@ -19,6 +19,8 @@ pub(in crate::raft) struct Weather(Arc<Mutex<Inner>>);
 struct Inner {
     random: Random,
     storm: Storm,
+    /// The managers that answer without metadata.
+    older: Vec<u64>,
 }
 
 /// How often faults occur. By default every message arrives immediately.
@@ -44,6 +46,7 @@ impl Weather {
         let inner = Inner {
             random: Random::new(seed),
             storm: Storm::default(),
+            older: Vec::new(),
         };
         Self(Arc::new(Mutex::new(inner)))
     }
@@ -52,9 +55,15 @@ impl Weather {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).storm = storm;
     }
 
+    /// Lets a manager answer as version 0.3 does, which does not report its free space.
+    pub(in crate::raft) fn make_older(&self, raft_id: u64) {
+        self.0.lock().unwrap().older.push(raft_id);
+    }
+
     /// The service that other managers call.
     pub(in crate::raft) fn service(&self, raft: &Raft) -> RaftServer<Exposed> {
         let exposed = Exposed {
+            raft_id: raft.raft_id(),
             service: raft.receiver(),
             weather: self.clone(),
         };
@@ -65,7 +74,7 @@ impl Weather {
 
     fn draw(&self) -> Fate {
         let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Inner { random, storm } = &mut *inner;
+        let Inner { random, storm, .. } = &mut *inner;
         let mut late = || {
             let most = u64::try_from(storm.late.as_millis()).unwrap();
             Duration::from_millis(random.below(most + 1))
@@ -82,6 +91,7 @@ impl Weather {
 
 /// Raft's service with simulated faults.
 pub(in crate::raft) struct Exposed {
+    raft_id: u64,
     service: RaftService,
     weather: Weather,
 }
@@ -98,10 +108,12 @@ impl Exposed {
         if !fate.arrives {
             return std::future::pending().await;
         }
-        let message = request.into_inner();
+        let (metadata, extensions, message) = request.into_parts();
         // Runs in its own task, because a message arrives even if its sender has given up.
         let deliver = |late: Duration| {
-            let answer = call(self.service.clone(), Request::new(message.clone()));
+            let request =
+                Request::from_parts(metadata.clone(), extensions.clone(), message.clone());
+            let answer = call(self.service.clone(), request);
             tokio::spawn(async move {
                 sleep(late).await;
                 answer.await
@@ -114,7 +126,14 @@ impl Exposed {
         if !fate.answered {
             return std::future::pending().await;
         }
-        answer.map_err(|error| Status::internal(error.to_string()))?
+        let mut answer = answer.map_err(|error| Status::internal(error.to_string()))?;
+        if self.weather.0.lock().unwrap().older.contains(&self.raft_id) {
+            match &mut answer {
+                Ok(response) => response.metadata_mut().clear(),
+                Err(status) => status.metadata_mut().clear(),
+            }
+        }
+        answer
     }
 }
 
