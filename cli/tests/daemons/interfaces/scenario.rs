@@ -96,6 +96,7 @@ impl<'a> Stage<'a> {
             ("lb.toml", stage.fill(balancer)),
             ("stack.yaml", STACK.to_owned()),
             ("jobs.yaml", JOBS.to_owned()),
+            ("staff.txt", "ann:public".to_owned()),
             ("config.json", "not JSON".to_owned()),
         ] {
             std::fs::write(stage.folder.path().join(name), content).unwrap();
@@ -135,6 +136,14 @@ impl<'a> Stage<'a> {
 
     /// The exit code, the data and the messages of a command.
     fn run(&mut self, line: &str) -> (String, String, String) {
+        if line.starts_with("stats ") {
+            // Until a node has measured its tasks, the fields have no type, and the metrics have no series.
+            wait_until("a task has values", || {
+                let printed = Output::of(&mut self.command(line)).stdout;
+                let is_measured = list::fields(&printed).contains(".NanoCPUs number");
+                is_measured.then_some(()).ok_or(printed)
+            });
+        }
         let output = Output::of(&mut self.command(line));
         if line.starts_with("service ps --quiet") {
             let task = output.stdout.lines().next().unwrap_or_default();
@@ -155,10 +164,8 @@ impl<'a> Stage<'a> {
         );
         let answer = match server {
             "node" => Ok(self.cluster.page(0, path)),
-            "balancer" => TcpStream::connect(self.fill("127.0.0.1:$PAGE")).and_then(|stream| {
-                stream.set_read_timeout(PATIENCE)?;
-                exchange(stream, &request)
-            }),
+            "balancer" => exchange_at(&self.fill("127.0.0.1:$PAGE"), &request),
+            "route" => exchange_at(&self.fill("127.0.0.1:$ROUTE"), &request),
             _ => UnixStream::connect(self.cluster.socket(0).with_extension("docker")).and_then(
                 |stream| {
                     stream.set_read_timeout(PATIENCE)?;
@@ -176,6 +183,12 @@ impl<'a> Stage<'a> {
         let status = head.split(' ').nth(1).unwrap_or_default();
         (status.to_owned(), body.to_owned(), body.to_owned())
     }
+}
+
+fn exchange_at(address: &str, request: &str) -> std::io::Result<String> {
+    let stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(PATIENCE)?;
+    exchange(stream, request)
 }
 
 fn exchange(mut stream: impl Read + Write, request: &str) -> std::io::Result<String> {

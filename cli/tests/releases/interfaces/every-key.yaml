@@ -157,6 +157,13 @@ services:
   sidecar:
     build: {dockerfile_inline: FROM base}
     network_mode: service:api
+  sticky:
+    image: sticky
+    ports: [{target: 80, published: 8095, x-path: /}]
+    secrets: [file, aws]
+    environment: {KEY: '{{secret "file"}}'}
+    networks: [near]
+    x-lb-policy: cookie
   green:
     image: green
     ports: [{target: 80, published: 8091, x-proxy-protocol: v2, x-accept-proxy: 10.0.0.0/8}, "8092:80"]
@@ -180,6 +187,8 @@ services:
     volumes:
       - uploads:/uploads
       - rows:/rows
+      - postgres:/postgres
+      - mariadb:/mariadb
       - ./included.yaml:/etc/included.yaml:ro
       - {type: bind, source: ./missing, target: /state, x-volume: state}
   tuned:
@@ -239,6 +248,7 @@ jobs:
     triggers: {manual: true}
 networks:
   fast: {x-forward: kernel, enable_ipv4: true, enable_ipv6: false, driver_opts: {com.docker.network.driver.mtu: 1400}}
+  near: {x-forward: auto}
   back:
     name: backend
     driver: overlay
@@ -254,11 +264,14 @@ networks:
 volumes:
   uploads: {x-backup: true}
   rows: {x-backup: {dump: pg_dumpall, load: postgres}}
+  postgres: {x-backup: postgres}
+  mariadb: {x-backup: mariadb}
   data: {name: shop-data, driver: local, driver_opts: {type: tmpfs}, labels: {team: shop}}
   outside: {external: {name: other}}
 secrets:
   file: {file: included.yaml, name: key, labels: {team: shop}}
   variable: {environment: SECRET, template_driver: golang}
+  aws: {x-aws: /aws/reference/secretsmanager/prod/db, x-key: password}
   outside: {external: true}
 configs:
   inline: {content: text, template_driver: golang}

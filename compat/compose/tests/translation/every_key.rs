@@ -27,6 +27,12 @@ fn the_file_for_releases_has_every_key() {
     let mut known: Vec<String> = Setting::all().map(Setting::compose_key).collect();
     for file in fs::read_dir("src").unwrap() {
         let source = fs::read_to_string(file.unwrap().path()).unwrap();
+        // Keys of swarmlet may be in constants. A literal that ends with a hyphen is a prefix.
+        let own = source.split('"').filter(|text| {
+            let is_word = text.chars().all(|it| it.is_ascii_lowercase() || it == '-');
+            is_word && text.starts_with("x-") && !text.ends_with('-')
+        });
+        known.extend(own.map(str::to_owned));
         for (before, after) in PLACES {
             for rest in source.split(before).skip(1) {
                 let literals = rest
