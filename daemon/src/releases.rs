@@ -29,7 +29,7 @@ fn releases() -> Vec<(PathBuf, TempDir)> {
         (archive, dir)
     };
     let releases: Vec<_> = archives.map(|file| unpack(file.unwrap().path())).collect();
-    assert!(releases.len() >= 3);
+    assert!(releases.len() >= 4);
     releases
 }
 
@@ -111,12 +111,18 @@ async fn the_log_gives_what_the_release_showed() {
         let state = stored_state(&dir.path().join("log/host1")).await;
         let services = said(&dir, "services.json");
         assert_eq!(state.services().count(), services.len());
+        // Earlier releases showed the default order of a rollback, and not the one that applies.
+        let mut earlier = (1..4).map(|format| format!("format-{format}.tar.gz"));
+        let shows_orders = !earlier.any(|name| archive.ends_with(name));
         for then in services {
             let mut service = state
                 .service_named(then["Spec"]["Name"].as_str().unwrap())
                 .unwrap()
                 .clone();
             let path = format!("{}: {}", archive.display(), service.spec.name);
+            if shows_orders {
+                service.spec = service.spec_with_orders();
+            }
             service.spec = service.spec.in_effect();
             service.previous_spec = service.previous_spec.map(|spec| Box::new(spec.in_effect()));
             check_contains(&json!(service), &then, &path);

@@ -21,3 +21,17 @@ pub(crate) fn objects() -> Vec<TempDir> {
     assert!(!unpacked.is_empty());
     unpacked
 }
+
+/// The number in the name of an unpacked archive. Each release has all that the one before it has.
+pub(crate) fn format(dir: impl AsRef<Path>) -> u32 {
+    let name = dir.as_ref().file_name().unwrap().to_str().unwrap();
+    name.split(['-', '.']).nth(1).unwrap().parse().unwrap()
+}
+
+/// The archives of this format and of later ones.
+pub(crate) fn objects_since(first: u32) -> Vec<TempDir> {
+    let mut unpacked = objects();
+    unpacked.retain(|dir| format(dir) >= first);
+    assert!(!unpacked.is_empty());
+    unpacked
+}

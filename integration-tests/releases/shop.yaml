@@ -11,7 +11,8 @@ services:
   web:
     <<: *idle
     command: [httpd, -f, -p, "8080"]
-    environment: {VERSION: "${VERSION}"}
+    environment: {VERSION: "${VERSION}", PASSWORD: '{{secret "password"}}'}
+    x-lb-policy: cookie
     domainname: shop.test
     depends_on: {db: {condition: service_healthy}}
     pre_start: [{command: [echo, migrated]}]
@@ -20,9 +21,25 @@ services:
     configs: [page]
     ports:
       - {published: 443, target: 8080, x-tls: shop.example.com, x-path: /api, x-strip-path: true}
-      - {published: 8081, target: 8080, x-forward: kernel}
-  helper:
+      - published: 8084
+        target: 8080
+        x-host: [shop.test, www.shop.test]
+        x-redirect-to: shop.test
+        x-basic-auth: staff
+        x-allow: 10.0.0.0/8
+        x-response-timeout: 30s
+  worker:
+    <<: *idle
+    environment: {VERSION: "${VERSION}"}
+    depends_on: [web]
+  notes:
     image: busybox
+    command: [httpd, -f, -p, "8080"]
+    stop_signal: SIGKILL
+    ports: [{published: 8081, target: 8080, x-forward: kernel}]
+    volumes: ["notes:/notes"]
+  helper:
+    image: caching
     command: [sleep, "3600"]
     stop_signal: SIGKILL
     network_mode: service:web
@@ -60,7 +77,9 @@ networks:
 volumes:
   data: {x-backup: true}
   rows: {x-backup: {dump: echo rows}}
+  notes: {x-backup: {dump: echo notes, load: cat >/notes/text}}
 secrets:
+  staff: {file: staff}
   password: {file: password}
 configs:
   page: {content: "version ${VERSION}"}

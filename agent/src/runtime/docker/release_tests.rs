@@ -16,7 +16,10 @@ use swarmlet_proto::identity::Identity;
 use swarmlet_proto::{durable, v1};
 
 use crate::files::Vault;
+use crate::kept_logs::KeptLogs;
+use crate::runtime::volume::read_stamp;
 use crate::store::Store;
+use crate::worker::fake;
 
 /// The state that the manager had when the worker's files were copied.
 fn state(dir: &Path) -> State {
@@ -92,5 +95,29 @@ fn the_record_of_images_and_a_large_directory_open() {
             .unwrap();
         let large = fs::read(target.path().join("content/large")).unwrap();
         assert!(large == vec![b'a'; 1_200_000]);
+    }
+}
+
+#[test]
+fn the_log_of_a_removed_task_opens() {
+    for dir in recorded::objects_since(4) {
+        let logs = KeptLogs::of(&fake::scope(dir.path().join("log/host2/agent/tasks")));
+        let log = logs.list().into_iter().find(|log| log.service == "gone");
+        let lines = logs.read(&log.unwrap()).lines;
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(|line| &line.data[..])),
+            [b"last words\n"]
+        );
+    }
+}
+
+#[test]
+fn the_stamp_of_a_volume_opens() {
+    for dir in recorded::objects_since(4) {
+        let state = state(dir.path());
+        let node = &state.volume("shop_data").unwrap().node;
+        let reported = state.reported_volume(node, "shop_data").unwrap();
+        assert!(reported.stamp.is_some());
+        assert_eq!(read_stamp(&dir.path().join("stamp/_data")), reported.stamp);
     }
 }

@@ -6,14 +6,14 @@ mod recorded;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use openraft::EntryPayload;
 use prost::Message;
 use swarmlet_archive::sealed::{Key, Kind, Reader};
 use swarmlet_core::command::{Command, Proposal};
-use swarmlet_core::model::{Cluster, Digest, Service, StoredImage, Version};
+use swarmlet_core::model::{Cluster, Digest, Forward, LbPolicy, Service, StoredImage, Version};
 use swarmlet_core::round::{Heard, Rounds};
 use swarmlet_core::state::State;
 use swarmlet_core::{apply, schema};
@@ -25,11 +25,6 @@ use crate::{Backup, BackupSource};
 
 /// The commands that no recorded log has. A new one is listed here until `record-objects` has recorded its release.
 const NOT_RECORDED: &[&str] = &[
-    // No release has these yet.
-    "HandOver",
-    "OpenGate",
-    "NoteBackup",
-    "ReplaceBackupKey",
     // No program proposes it.
     "KeepTask",
     // These need managers of two versions.
@@ -77,6 +72,15 @@ fn replay(node: &Path) -> History {
     history
 }
 
+/// The managers of an archive. Each has a list of hashes, which is named after the first part of its path.
+fn managers(dir: &Path) -> Vec<PathBuf> {
+    let all = [("log/host1", 3), ("restored/host3", 3), ("forced/host1", 4)];
+    let present = all
+        .iter()
+        .filter(|(_, since)| recorded::format(dir) >= *since);
+    present.map(|(path, _)| dir.join(path)).collect()
+}
+
 fn first_word(text: &str) -> String {
     text.chars().take_while(char::is_ascii_alphabetic).collect()
 }
@@ -115,9 +119,8 @@ async fn a_later_key_opens_the_backup_of_a_release_and_stays_in_use() {
 #[test]
 fn each_step_leads_to_the_state_that_the_release_computed() {
     for dir in recorded::objects() {
-        for (name, host) in [("log", "host1"), ("restored", "host3")] {
-            let path = dir.path().join(name);
-            let history = replay(&path.join(host));
+        for manager in managers(dir.path()) {
+            let (path, history) = (manager.parent().unwrap(), replay(&manager));
             let hashes = fs::read_to_string(path.with_extension("hashes")).unwrap();
             assert!(!hashes.is_empty());
             for line in hashes.lines() {
@@ -143,8 +146,8 @@ fn the_logs_have_every_command() {
         .map(first_word);
     let mut missing: BTreeSet<_> = names.filter(|name| !name.is_empty()).collect();
     for dir in recorded::objects() {
-        for host in ["log/host1", "restored/host3"] {
-            missing = &missing - &replay(&dir.path().join(host)).commands;
+        for manager in managers(dir.path()) {
+            missing = &missing - &replay(&manager).commands;
         }
     }
     assert_eq!(
@@ -200,6 +203,32 @@ fn every_kind_of_service_is_recorded() {
     }
 }
 
+#[test]
+fn the_fields_of_schema_3_are_recorded() {
+    for dir in recorded::objects_since(4) {
+        let state = saved_state(dir.path());
+        let cluster = state.cluster().unwrap();
+        assert!(cluster.backup_key.is_some() && cluster.removals > 0);
+        assert!(cluster.spec.shrink_after.is_some());
+        assert!(state.notifier().unwrap().ping.is_some());
+        let schedule = state.backup_schedule().unwrap();
+        assert!(schedule.at.is_some() && schedule.verifies);
+        assert!(state.volumes().any(|it| it.last_backup.is_some()));
+        assert!(state.networks().any(|it| it.spec.forward == Forward::Auto));
+        let mut messages = state.deployments().map(|it| &it.provenance.message);
+        assert!(messages.any(|it| it == "the second version"));
+        assert!(state.services().any(|it| it.gate.is_some()));
+
+        let web = &state.service_named("shop_web").unwrap().spec;
+        assert_eq!(web.lb.policy(), LbPolicy::Cookie);
+        let routes = web.ports.iter().flat_map(|it| &it.options.route);
+        assert_eq!(
+            Vec::from_iter(routes.flat_map(|it| it.options.keys())),
+            ["allow", "basic-auth", "redirect-to", "response-timeout"]
+        );
+    }
+}
+
 #[tokio::test]
 async fn a_backup_of_the_cluster_opens_whole() {
     for dir in recorded::objects() {
@@ -217,12 +246,18 @@ async fn a_backup_of_the_cluster_opens_whole() {
         );
 
         let sets = dir.join("backups/sets").to_str().unwrap().parse().unwrap();
-        let set = Backup::open(BackupSource::Stored(sets), &key(dir))
+        // The set is older than the replacement of the key. A later key would become part of its state.
+        let key = key(dir);
+        let set = Backup::open(BackupSource::Stored(sets), key.rsplit(',').next().unwrap())
             .await
             .unwrap();
         assert_eq!(set.state, history.states[&set.state.version().0]);
         let volumes = set.returning_volumes().into_iter().map(|(name, _)| name);
-        assert_eq!(Vec::from_iter(volumes), ["shop_data"]);
+        let expected: &[&str] = match recorded::format(dir) {
+            3 => &["shop_data"],
+            _ => &["shop_data", "shop_notes"],
+        };
+        assert_eq!(Vec::from_iter(volumes), expected);
         assert_eq!(Vec::from_iter(set.manual.keys()), ["shop_rows"]);
     }
 }

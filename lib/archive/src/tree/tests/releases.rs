@@ -67,3 +67,12 @@ fn a_dump_opens_whole() {
         assert_eq!(io::read_to_string(dump).unwrap(), "rows\n");
     }
 }
+
+#[test]
+fn a_dump_carries_its_load_command() {
+    for dir in recorded::objects_since(4) {
+        let dump = open(dir.path(), "notes.backup", Kind::Dump, "shop_notes");
+        assert_eq!(dump.header().labels["load"], "cat >/notes/text");
+        assert_eq!(io::read_to_string(dump).unwrap(), "notes\n");
+    }
+}
