@@ -11,7 +11,7 @@ use super::cidr::Cidr;
 use super::id::NodeId;
 use super::lifecycle::Lifecycle;
 use super::ports::{PortMode, PortSpec, Protocol};
-use super::problem::{Problem, ProblemKind};
+use super::problem::{DiskUser, Problem, ProblemKind};
 use super::resources::Resources;
 use super::time::{Timestamp, Version};
 
@@ -49,6 +49,13 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether the disk of its state or of its engine is full or nearly full. New tasks may fail there.
+    #[must_use]
+    pub fn has_full_disk(&self) -> bool {
+        let mut kinds = self.problems.iter().map(|problem| &problem.kind);
+        kinds.any(|kind| matches!(kind, ProblemKind::Disk { user, .. } if *user != DiskUser::Mount))
+    }
+
     /// Whether other nodes reach its host although its heartbeats have stopped. Its containers may then still run.
     #[must_use]
     pub fn host_answers(&self) -> bool {

@@ -235,7 +235,7 @@ impl ProblemKind {
                 total_bytes,
                 ..
             } => format!(
-                "the disk with {path} on {at} is full: {} of {} are free",
+                "the disk with {path} on {at} is full: {} of {} are free, so new tasks avoid this node",
                 size(*free_bytes),
                 size(*total_bytes)
             ),
@@ -476,8 +476,8 @@ mod tests {
                 free_bytes: 12 << 20,
                 total_bytes: 20 << 30,
             },
-            "the disk with /var/lib/docker on host2 (10.0.0.2) is full: 12 MiB of 20 GiB are free; \
-             free up disk space (`docker system prune` removes unused data): otherwise containers \
+            "the disk with /var/lib/docker on host2 (10.0.0.2) is full: 12 MiB of 20 GiB are free, \
+             so new tasks avoid this node; free up disk space (`docker system prune` removes unused data): otherwise containers \
              do not start",
         );
     }

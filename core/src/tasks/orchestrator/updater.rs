@@ -40,7 +40,7 @@ use super::{fallback, ports};
 use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
-    Bounds, FailureAction, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
+    Bounds, FailureAction, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus, Version,
 };
 use crate::operations;
@@ -262,10 +262,11 @@ impl Update<'_> {
         seats.saturating_sub(in_flight + empty)
     }
 
-    /// Slots that still have to be changed, starting with those that do not serve.
+    /// Slots that still have to be changed, starting with those that do not serve. Those on a full disk come last,
+    /// because a task that is tied to its node may fail there, and pause the update.
     fn candidates(&self) -> impl Iterator<Item = u32> {
         let policy = &self.service.spec.task.restart;
-        let mut slots: Vec<([bool; 4], u32)> = self
+        let mut slots: Vec<([bool; 5], u32)> = self
             .slots
             .iter()
             .filter(|change| change.new.is_none() && !change.failed && self.may_touch(change))
@@ -278,10 +279,18 @@ impl Update<'_> {
                     Some(old) => {
                         let is_trusted = self.is_trusted(change.slot, old);
                         let is_calm = is_trusted || old.restart.failures == 0;
-                        let worth = [old.is_healthy(), is_trusted, is_calm, old.listens()];
+                        let node = old.node.as_ref().and_then(|id| self.state.node(id));
+                        let is_full = node.is_some_and(Node::has_full_disk);
+                        let worth = [
+                            old.is_healthy(),
+                            is_trusted,
+                            is_calm,
+                            old.listens(),
+                            is_full,
+                        ];
                         Some((worth, change.number))
                     }
-                    None => ended().then_some(([false; 4], change.number)),
+                    None => ended().then_some(([false; 5], change.number)),
                 }
             })
             .collect();

@@ -136,7 +136,8 @@ impl<'a> Group<'a> {
     fn count(&mut self, view: &mut View<'_, '_>) {
         if let Some(index) = self.leaf {
             let leaf = &view.leaves[index];
-            let fits = filter::lasting(leaf.node, view.like).is_ok()
+            let fits = !leaf.node.has_full_disk()
+                && filter::lasting(leaf.node, view.like).is_ok()
                 && placement::fits(leaf.node, &leaf.load, leaf.live, view.like).is_ok();
             self.tasks = leaf.stays;
             self.from = (!leaf.movable.is_empty()).then_some(index);

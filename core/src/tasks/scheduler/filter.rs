@@ -41,6 +41,8 @@ pub enum Refusal {
     HostPort,
     /// The node already has as many tasks of the service as the service allows.
     MaxReplicas,
+    /// The node's disk is full, and the task can have the place of its predecessor instead.
+    FullDisk,
 }
 
 impl From<Obstacle> for Refusal {
@@ -74,13 +76,14 @@ impl fmt::Display for Refusal {
             Self::Constraint => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
             Self::NoAddress => "no free network address",
+            Self::FullDisk => "full disk",
         })
     }
 }
 
 /// Number of refusals by reason. The text is the same as Docker's: `no suitable node (insufficient resources on 2
 /// nodes; 1 node not available for new tasks)`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Refusals(BTreeMap<Refusal, usize>);
 
 impl Refusals {

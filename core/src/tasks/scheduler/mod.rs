@@ -2,7 +2,7 @@
 //!
 //! Filters decide which nodes can run a task, and each filter explains its refusal. Of these nodes, the one with
 //! the best rank gets the task. If the service has placement preferences, the best node in the group with the
-//! fewest tasks of the service gets it.
+//! fewest tasks of the service gets it. Nodes with a full disk come after all others (`full_disks.rs`).
 //!
 //! Tasks with the same service and specification are placed as a group. They have the same requirements, so a node
 //! that refused one of them need not be checked again. A pass over T tasks and N nodes therefore takes (T + N) log
@@ -18,6 +18,7 @@ pub(crate) mod dependencies;
 mod displaced;
 mod eligible;
 mod filter;
+mod full_disks;
 mod other_hosts;
 mod rank;
 mod relocation;
@@ -44,8 +45,8 @@ use std::collections::BTreeMap;
 use addresses::Addresses;
 use census::{Count, census};
 use filter::Refusals;
+use full_disks::Trees;
 use rank::Rank;
-use tree::Tree;
 use volumes::{Home, Homes};
 
 use crate::command::Command;
@@ -110,6 +111,9 @@ pub fn admit(state: &State, node: &Node, task: &Task) -> Result<(), Refusal> {
     }
     let load = state.load(&node.id);
     placement::fits(node, &load, load.of_service(&task.service), task)?;
+    if full_disks::is_skipped(state, node, task) {
+        return Err(Refusal::FullDisk);
+    }
     Ok(())
 }
 
@@ -225,7 +229,7 @@ fn place<'a>(
         // At most one node can run the tasks, so their number on other nodes does not matter.
         _ => BTreeMap::new(),
     };
-    let (mut candidates, mut tree) =
+    let (mut candidates, mut trees) =
         candidates(state, seed, first, (nodes, &counts), given, &mut refusals);
     let mut share = given.addresses.share(state, &first.spec);
     let held_back = dependencies::holds_back(state, &first.service);
@@ -238,26 +242,21 @@ fn place<'a>(
             decisions.extend(wait(task, reason.clone(), Effect::HeldBack));
             continue;
         }
-        let found = tree.next(&mut |index| {
+        let found = trees.next(state, task, &mut |index| {
             let candidate = &mut candidates[index];
             let checked = share.check(candidate.node);
-            match checked.and_then(|()| candidate.take(task)) {
-                Ok(()) => {
-                    share.take(candidate.node);
-                    Some(rank(candidate, task, seed))
-                }
-                Err(refusal) => {
-                    refusals.count(refusal);
-                    None
-                }
-            }
+            let taken = checked.and_then(|()| candidate.take(task));
+            taken.map_err(|refusal| refusals.count(refusal)).ok()?;
+            share.take(candidate.node);
+            Some(rank(candidate, task, seed))
         });
         let Some(index) = found else {
+            let refusals = trees.with_skipped(state, task, &refusals);
             let reason = explain(state, &refusals, share.limit.as_ref(), &home, &plain);
             decisions.extend(wait(task, reason, Effect::Refused));
             continue;
         };
-        decisions.push(candidates[index].placement_of(task, candidates.len()));
+        decisions.push(candidates[index].placement_of(task, candidates.len(), trees.full));
         given.homes.note(&volumes, candidates[index].node);
         if !volumes.is_empty() && matches!(home, Ok(None)) {
             break;
@@ -280,9 +279,9 @@ fn candidates<'a>(
     (nodes, counts): (impl Iterator<Item = &'a Node>, &BTreeMap<&NodeId, Count>),
     given: &mut Given<'a>,
     refusals: &mut Refusals,
-) -> (Vec<Candidate<'a>>, Tree<'a>) {
+) -> (Vec<Candidate<'a>>, Trees<'a>) {
     let mut candidates = Vec::new();
-    let mut tree = Tree::default();
+    let mut trees = Trees::default();
     let data = census::place_of_data(state, first);
     for node in nodes {
         let mut count = counts.get(&node.id).copied().unwrap_or_default();
@@ -304,10 +303,10 @@ fn candidates<'a>(
                 None
             }
         };
-        tree.add(&path, count.stays, candidate);
+        trees.add(&path, (node, count), data, candidate);
     }
-    tree.arrange();
-    (candidates, tree)
+    trees.arrange();
+    (candidates, trees)
 }
 
 /// The nodes to consider: the task's own node, or the one that has the data of its volumes, otherwise all.
@@ -336,8 +335,13 @@ impl Candidate<'_> {
         Ok(())
     }
 
-    /// The decision for a task that was [taken](Self::take). `suitable` is the number of candidates.
-    fn placement_of(&self, task: &Task, suitable: usize) -> Decision {
+    /// The decision for a task that was [taken](Self::take). `suitable` is the number of candidates, and `full` that of
+    /// those which are avoided for their disks.
+    fn placement_of(&self, task: &Task, suitable: usize, full: usize) -> Decision {
+        let avoided = match full {
+            0 => String::new(),
+            _ => format!("; nodes with a full disk, which come last: {full}"),
+        };
         let before = self.count.live - 1;
         let command = Command::AssignTask {
             id: task.id.clone(),
@@ -345,7 +349,7 @@ impl Candidate<'_> {
             node: self.node.id.clone(),
         };
         let cause = format_args!(
-            "the node ranks first of {suitable} that can run the task; tasks of the service on it: {before}"
+            "the node ranks first of {suitable} that can run the task; tasks of the service on it: {before}{avoided}"
         );
         Decision::new(command, Effect::Placed, cause)
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::addresses::{self, Addresses};
 use super::volumes::Homes;
-use super::{dependencies, filter, nodes_with_data, relocation, tied_volumes, writers};
+use super::{dependencies, filter, full_disks, nodes_with_data, relocation, tied_volumes, writers};
 use crate::images::copies_of;
 use crate::model::{Node, Task, TaskState};
 use crate::rules::placement;
@@ -73,6 +73,7 @@ pub(crate) fn has_place(state: &State, task: &Task) -> bool {
         let addresses = || Addresses::default().share(state, &task.spec);
         filter::staying(state, node, task).is_ok()
             && fits(node, &state.load(&node.id), task)
+            && !full_disks::is_skipped(state, node, task)
             && share.get_or_insert_with(addresses).check(node).is_ok()
     })
 }
