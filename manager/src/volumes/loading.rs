@@ -64,7 +64,8 @@ impl Loading {
         let Some(command) = carried.map(str::to_owned).or_else(|| loader.command()) else {
             return Err(failed(format_args!(
                 "this backup is the output of `{}`, and neither it nor the volume has a load command, so nothing has \
-                 changed: add --load-with COMMAND for an empty volume, or --load COMMAND for the running task",
+                 changed: use `swarmlet volume restore` with --load-with COMMAND for an empty volume, or with \
+                 --load COMMAND for the running task",
                 opened.label(DUMP).unwrap_or("a command"),
             )));
         };
@@ -72,7 +73,7 @@ impl Loading {
         if let Some(node) = target.filter(|node| !schema::can_load(state, node)) {
             return Err(failed(format_args!(
                 "a dump needs this version of swarmlet on {} and on all managers: finish the upgrade, or pass the dump \
-                 to the running task with --load COMMAND",
+                 to the running task with `swarmlet volume restore --load COMMAND`",
                 node.description.hostname
             )));
         }
@@ -136,8 +137,9 @@ impl Volumes {
             Err(error) => {
                 let said = self.last_output(operation).await.unwrap_or_default();
                 return Err(failed(format_args!(
-                    "{error}{said}. The volume is unchanged: try again, another backup with --set, or another command \
-                     with --load-with. A container that needs its network or its steps takes `volume restore --load`"
+                    "{error}{said}. The volume is unchanged: try again, another backup with `volume restore --set`, \
+                     or another command with `volume restore --load-with`. \
+                     A container that needs its network or its steps takes `volume restore --load`"
                 )));
             }
         };

@@ -208,7 +208,8 @@ impl Loader {
             if is_own && !is_rehearsal && !mount.options.volume.driver.is_plain() {
                 return Err(Refused(format!(
                     "volume {name} has a driver or options, so its files cannot be replaced: load the dump into its \
-                     running task with --load COMMAND. If its host is lost, `swarmlet volume rm {name}` starts that task"
+                     running task with `swarmlet volume restore --load COMMAND`. If its host is lost, \
+                     `swarmlet volume rm {name}` starts that task"
                 )));
             }
             if !is_own && !is_shut_out(mount) {

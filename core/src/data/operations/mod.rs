@@ -235,7 +235,12 @@ fn obstacle(state: &State, operation: &Operation, now: Timestamp) -> Option<Stri
         operation.phase > Phase::Preparing && now >= operation.held_at.after(operation.max_stop);
     is_overdue.then(|| {
         let seconds = operation.max_stop.as_secs_f64();
-        format!("the tasks were held for {seconds} s: allow more time with --max-stop")
+        // `cluster restore` also restores volumes, and has no such flag.
+        let flag = match operation.kind {
+            OperationKind::Restore => "`swarmlet volume restore --max-stop`",
+            _ => "--max-stop",
+        };
+        format!("the tasks were held for {seconds} s: allow more time with {flag}")
     })
 }
 

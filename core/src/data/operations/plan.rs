@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::model::{
     Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
-    RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
+    Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
 };
 use crate::scheduler;
 use crate::state::State;
@@ -360,10 +360,35 @@ fn suitable<'a>(state: &'a State, volumes: &[String]) -> Result<&'a Node, Refuse
             .any(|it| state.reported_volume(&node.id, it).is_some());
         (!node.admits_global_tasks(), has_copy, tasks.count())
     };
-    nodes.min_by_key(cost).ok_or_else(|| {
-        Refused(format!(
-            "no node can run the services of volume {}: name one with --node to see why",
-            volumes[0]
-        ))
-    })
+    nodes
+        .min_by_key(cost)
+        .ok_or_else(|| no_suitable_node(state, volumes))
+}
+
+/// The advice names no flag, because `cluster restore` and the leader also restore volumes.
+fn no_suitable_node(state: &State, volumes: &[String]) -> Refused {
+    let ready = || state.nodes().filter(|node| check_ready(node).is_ok());
+    let reasons = ready().filter_map(|node| {
+        let (service, refusal) = scheduler::could_take(state, node, volumes).err()?;
+        Some((refusal, service, &node.description.hostname))
+    });
+    // The node that passes the most filters is closest to a remedy.
+    let reason = match reasons.max() {
+        Some((refusal, service, host)) => format!("service {service} on {host}: {refusal}"),
+        None => "no node with a container engine is ready".to_owned(),
+    };
+    let fits_as_worker = |node: &Node| {
+        let mut worker = node.clone();
+        worker.spec.role = Role::Worker;
+        scheduler::could_take(state, &worker, volumes).is_ok()
+    };
+    let advice = if ready().any(fits_as_worker) {
+        "join a worker"
+    } else {
+        "join a node that can, or change a node or the service"
+    };
+    let name = &volumes[0];
+    Refused(format!(
+        "no node can run the services of volume {name} ({reason}): {advice}"
+    ))
 }

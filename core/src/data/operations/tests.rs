@@ -201,6 +201,30 @@ fn a_restore_keeps_volumes_together_that_can_be_reached() {
     assert_eq!(target(&world, "wal", None), "n3");
 }
 
+/// `cluster restore` shows these texts, and has no flag that chooses a node.
+#[test]
+fn a_restore_without_a_suitable_node_says_which_node_is_needed() {
+    let refusal = |constraint: &str| {
+        let mut world = World::new(1);
+        let node = world.state.node(&node_id(1)).unwrap();
+        let (id, expected, mut spec) = (node.id.clone(), node.version, node.spec.clone());
+        spec.role = crate::model::Role::Manager;
+        world.ok(Command::UpdateNode { id, expected, spec });
+        let mut db = with_volumes("db", &["data"]);
+        db.task.placement.constraints = vec![constraint.parse().unwrap()];
+        world.create(1, db);
+        let refused = plan_restore(&world.state, "data", None).unwrap_err();
+        let text = refused.to_string();
+        let start = "no node can run the services of volume data (service db on n1: ";
+        assert!(text.starts_with(start) && !text.contains("--"), "{text}");
+        text
+    };
+    let worker = "join a worker";
+    assert!(refusal("node.role == worker").ends_with(worker));
+    let other = "join a node that can, or change a node or the service";
+    assert!(refusal("node.labels.disk == ssd").ends_with(other));
+}
+
 #[test]
 fn a_volume_has_one_operation_and_none_starts_empty_during_its_restore() {
     let mut world = World::new(2);
