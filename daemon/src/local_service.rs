@@ -64,6 +64,7 @@ impl Local for LocalService {
             runtime: text(&|active| active.runtime.to_string()),
             pid: std::process::id(),
             knows_users: true,
+            has_leader: active.and_then(Active::has_leader),
             program_version: env!("CARGO_PKG_VERSION").to_owned(),
             data_dir: self.daemon.layout.root().display().to_string(),
             raft: active

@@ -57,6 +57,17 @@ impl Active {
             .map(|superseded| superseded.to_string())
             .or_else(told)
     }
+
+    /// Whether the node knows of a leader; `None` if it has not tried any manager yet.
+    pub(crate) fn has_leader(&self) -> Option<bool> {
+        if let Some(manager) = &self.manager {
+            return Some(manager.raft().watch_leadership().borrow().leader.is_some());
+        }
+        // A manager without a leader ends its sessions.
+        let session = self.agent.connected().borrow().clone();
+        let has_session = session.manager.is_some();
+        (has_session || session.error.is_some()).then_some(has_session)
+    }
 }
 
 impl Phase {

@@ -126,6 +126,9 @@ struct InfoRow {
     #[serde(rename = "PID")]
     pid: u32,
     version: String,
+    /// Absent outside a swarm, and if the daemon does not know it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    has_leader: Option<bool>,
     /// For comparing managers; only in JSON, because the table has no room for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     raft: Option<RaftRow>,
@@ -143,7 +146,14 @@ struct RaftRow {
 
 impl Row for InfoRow {
     const HEADERS: &'static [&'static str] = &[
-        "SWARM", "NODE ID", "ROLE", "ADDRESS", "RUNTIME", "PID", "VERSION",
+        "SWARM",
+        "NODE ID",
+        "ROLE",
+        "ADDRESS",
+        "RUNTIME",
+        "PID",
+        "VERSION",
+        "HAS LEADER",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -155,6 +165,11 @@ impl Row for InfoRow {
             self.runtime.clone(),
             self.pid.to_string(),
             self.version.clone(),
+            match self.has_leader {
+                Some(true) => "yes".to_owned(),
+                Some(false) => "no".to_owned(),
+                None => String::new(),
+            },
         ]
     }
 
@@ -178,6 +193,7 @@ pub(crate) async fn info(args: &InfoArgs, client: &Client) -> Result<()> {
         runtime: info.runtime,
         pid: info.pid,
         version: info.program_version,
+        has_leader: info.has_leader,
         raft: info.raft.map(|raft| RaftRow {
             term: raft.term,
             applied_index: raft.applied_index,
@@ -189,5 +205,12 @@ pub(crate) async fn info(args: &InfoArgs, client: &Client) -> Result<()> {
         Format::Json => Style::Json,
     };
     print(&list(&[row], style)?)?;
+    // The command still succeeds: scripts use it to see whether the daemon runs.
+    if info.has_leader == Some(false) && matches!(args.format, Format::Table) {
+        eprintln!(
+            "WARNING: this node finds no leader, so it gets no changes; its tasks continue. \
+             `swarmlet doctor` has the details."
+        );
+    }
     Ok(())
 }

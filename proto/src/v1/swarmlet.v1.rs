@@ -9785,6 +9785,10 @@ pub struct InfoResponse {
     /// Whether a connection to the local socket may begin with a line that names its user.
     #[prost(bool, tag = "490")]
     pub knows_users: bool,
+    /// Whether the node knows of a leader. A worker does while it has a session. Absent outside a swarm, and before a
+    /// worker has tried any manager.
+    #[prost(bool, optional, tag = "491")]
+    pub has_leader: ::core::option::Option<bool>,
 }
 /// The progress of a manager's copy of the state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -77,7 +77,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // Provenance
     &[(1, Shown), (2, Prose), (3, Shown)], // Failure
     &[(1, Shown), (2, Shown), (3, Shown)], // Applied
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(74)), (490, Shown)], // InfoResponse
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (40, Message(74)), (490, Shown), (491, Shown)], // InfoResponse
     &[(1, Shown), (2, Shown), (3, Hidden)], // RaftInfo
     &[(1, Shown), (2, Shown), (3, Shown), (4, Message(76)), (5, Shown)], // InspectClusterResponse
     &[(1, Shown), (2, Shown), (3, Shown), (400, Shown), (480, Shown), (481, Shown), (800, Shown), (801, Message(77))], // ClusterSpec
@@ -122,7 +122,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose)], // LastBackup
     &[(1, Shown), (2, Shown), (3, Message(117)), (4, Shown), (5, Shown), (6, Message(119))], // NodeVolumes
     &[(1, Shown), (2, Shown), (4, Shown), (490, Message(118))], // ReportedVolume
-    &[(1, Shown), (2, Shown), (3, Shown)], // VolumeStamp
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown)], // VolumeStamp
     &[(1, Shown), (2, Shown), (3, Shown), (4, Prose)], // VolumeRemoval
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown), (10, Shown), (11, Shown), (12, Prose), (13, Shown), (180, Shown), (450, Shown), (451, Shown), (490, Shown)], // Operation
     &[(1, Message(122)), (2, Shown), (3, Shown), (4, Shown)], // BackupScheduleResponse

@@ -28,3 +28,36 @@ fn the_health_page_names_a_port_whose_tasks_cannot_be_reached() {
         is_named.then_some(()).ok_or(format!("{answer:?} {page}"))
     });
 }
+
+#[test]
+fn info_shows_a_missing_leader_on_managers_and_workers() {
+    // The manager that remains is the leader, and then a follower.
+    check_info(0, 1);
+    check_info(1, 0);
+}
+
+fn check_info(remaining: usize, lost: usize) {
+    let cluster = Cluster::new(3);
+    cluster.init(0);
+    cluster.join(1, "manager");
+    cluster.join(2, "worker");
+    let shows = |nodes: &[usize], has_leader: bool| {
+        for &node in nodes {
+            wait_until(&format!("node {node} has a leader: {has_leader}"), || {
+                let json = cluster.run(node, &["info", "--format=json"]);
+                let table = cluster.run(node, &["info"]);
+                let cell = if has_leader { " yes" } else { " no" };
+                let is_shown = json.stdout.contains(&format!("\"HasLeader\":{has_leader}"))
+                    && table.code == Some(0)
+                    && table.stdout.trim_end().ends_with(cell)
+                    && table.stderr.contains("finds no leader") != has_leader;
+                is_shown.then_some(()).ok_or(format!("{json:?} {table:?}"))
+            });
+        }
+    };
+    shows(&[0, 1, 2], true);
+    cluster.kill_daemon(lost);
+    shows(&[remaining, 2], false);
+    let _back = cluster.start_daemon(lost);
+    shows(&[0, 1, 2], true);
+}
