@@ -2,7 +2,9 @@
 //! that keeps one set.
 
 mod client;
+mod doubts;
 mod failures;
+mod releases;
 mod shop;
 
 use std::time::Duration;
