@@ -213,6 +213,7 @@ mod tests {
             is_per_node: false,
             identity: None,
             data_since: None,
+            outdated_until: None,
             last_backup,
         };
         let backup = LastBackup {

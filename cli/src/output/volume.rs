@@ -230,6 +230,7 @@ mod tests {
             hostname: "old-name".to_owned(),
             is_per_node: false,
             data_since: None,
+            outdated_until: None,
             last_backup: None,
             identity: None,
         }

@@ -48,6 +48,7 @@ fn volumes(state: &State, index: Version, at: Timestamp) -> Vec<Volume> {
             hostname: node.description.hostname.clone(),
             is_per_node: nodes.len() > 1,
             data_since: None,
+            outdated_until: None,
             last_backup: None,
             identity: None,
         })

@@ -9,7 +9,7 @@ use crate::model::{
     BackupNote, Node, NodeId, ReportedVolume, Task, TaskId, TaskState, Timestamp, Volume,
 };
 use crate::rules::volume::user;
-use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force};
+use crate::rules::{AGREEING_STAMPS, RECOVERY, is_in_force, stamps};
 use crate::state::State;
 
 /// Records that the node of a task has the data of its volumes, except for those that already have a node.
@@ -31,6 +31,7 @@ pub(super) fn settle(state: &mut State, change: Change, task: &Task) -> Vec<Chan
             hostname: node.description.hostname.clone(),
             is_per_node: false,
             data_since: None,
+            outdated_until: None,
             last_backup: None,
             identity: state
                 .reported_volume(&node.id, name)
@@ -77,6 +78,9 @@ pub(super) fn give(
         is_per_node: false,
         identity: Some(identity.to_owned()),
         data_since: continued.map(Volume::data),
+        outdated_until: before
+            .filter(|_| is_in_force(state, AGREEING_STAMPS))
+            .and_then(|volume| stamps::outdated_until(state, volume, node)),
         last_backup: continued.and_then(|volume| volume.last_backup.clone()),
     };
     state.volumes.insert(name.to_owned(), Arc::new(volume));

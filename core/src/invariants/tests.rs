@@ -70,6 +70,7 @@ fn data(version: Version, node: NodeId) -> Volume {
         hostname: "n1".to_owned(),
         is_per_node: false,
         data_since: None,
+        outdated_until: None,
         last_backup: None,
         identity: None,
     }

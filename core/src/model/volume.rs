@@ -43,6 +43,10 @@ pub struct Volume {
     /// When its [data](Self::data) began, if that was not at `created_at`.
     #[serde(skip)]
     pub data_since: Option<Timestamp>,
+    /// The latest stamp that was known when a user gave the volume another node after a restore of the cluster. Copies
+    /// with such a stamp or an earlier one cause no doubt when they return.
+    #[serde(skip)]
+    pub outdated_until: Option<Timestamp>,
     /// `None` if its present data has had no backup since version 0.3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackup>,

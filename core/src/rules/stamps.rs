@@ -4,13 +4,14 @@
 //! |---|---|
 //! | its stamp names the recorded copy, or is older than the record | stays; the copy is outdated |
 //! | its stamp is the newest one, and names another copy | is in doubt |
-//! | it is stamped as used, and the record got its node after the restore | is in doubt: both copies may have writes that the other lacks |
+//! | it was in use until a user gave the volume another node | stays: the user has decided |
+//! | it was in use, and the record got another node without regard to that | is in doubt: both copies may have writes that the other lacks |
 //! | it has no stamp | is in doubt |
 //!
 //! A doubt ends when [the stamps agree](agreed_copy) on the copy of the record's host, and when a user chooses.
 
 use super::volume::{agree, newest_stamp};
-use crate::model::{Node, ReportedVolume, TaskState, Timestamp, Volume, VolumeStamp};
+use crate::model::{Node, NodeId, ReportedVolume, TaskState, Timestamp, Volume, VolumeStamp};
 use crate::state::State;
 
 /// The stamp of a copy, if it says that tasks use this very copy.
@@ -106,9 +107,26 @@ pub(crate) fn after_known_stamps(state: &State, volume: &Volume) -> Timestamp {
     })
 }
 
-/// Whether the times of a record and a stamp do not order them. An incarnation is the time of its restore, and a record
-/// keeps its time if its node gets another copy.
+/// [`Volume::outdated_until`] of a record that is given to a node.
+pub(crate) fn outdated_until(state: &State, before: &Volume, node: &NodeId) -> Option<Timestamp> {
+    let cluster = state.cluster()?;
+    let mut returning = cluster.returning.iter().flat_map(|it| &it.volumes);
+    if returning.any(|lost| lost.name == before.name) {
+        // The cluster restores this volume by itself, and its host may only be late.
+        return None;
+    }
+    if before.node == *node || before.created_at.0 >= cluster.incarnation {
+        return before.outdated_until;
+    }
+    let newest = newest_stamp(state, &before.name).map(|stamp| stamp.since);
+    newest.max(Some(before.created_at))
+}
+
+/// Whether the times of a record and a stamp do not order them: the record has changed since the restore, and the stamp
+/// is from the time that the restore has lost. An incarnation is the time of its restore. Equal times order nothing
+/// either, because a record keeps its time if its node gets another copy.
 fn may_have_forked(state: &State, volume: &Volume, stamp: &VolumeStamp) -> bool {
-    let incarnation = state.cluster().map_or(0, |cluster| cluster.incarnation);
-    stamp.since == volume.created_at || (incarnation > 0 && volume.created_at.0 >= incarnation)
+    let restored_at = Timestamp(state.cluster().map_or(0, |cluster| cluster.incarnation));
+    let is_unknown = volume.outdated_until < Some(stamp.since) && stamp.since < restored_at;
+    stamp.since == volume.created_at || (volume.created_at >= restored_at && is_unknown)
 }

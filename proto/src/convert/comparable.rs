@@ -105,8 +105,9 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[140, 490]),
     (3, &[5, 490]),
     (3, &[100, 3, 490]),
-    // node_volumes.volumes.stamp.data
+    // node_volumes.volumes.stamp.data and volumes.outdated_until
     (4, &[100, 3, 490, 4]),
+    (4, &[500, 452]),
     // networks.spec.mtu
     (2, &[400, 4, 5]),
     // notifier

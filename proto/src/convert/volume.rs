@@ -10,7 +10,7 @@ use crate::v1;
 
 record!(Volume {
     name, version, hostname, is_per_node, identity, last_backup;
-    created_at = created_at_ms, node = node_id, data_since = data_since_ms
+    created_at = created_at_ms, node = node_id, data_since = data_since_ms, outdated_until = outdated_until_ms
 });
 record!(LastBackup { location, bytes, is_dump, shrunk_from, warnings; at = at_ms });
 record!(BackupNote { volume, backup; data = data_ms });

@@ -4636,6 +4636,8 @@ pub struct Volume {
     pub data_since_ms: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "451")]
     pub last_backup: ::core::option::Option<LastBackup>,
+    #[prost(uint64, optional, tag = "452")]
+    pub outdated_until_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LastBackup {

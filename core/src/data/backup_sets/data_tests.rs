@@ -65,6 +65,7 @@ fn history(text: &str, present: Option<u64>) -> History {
         is_per_node: false,
         identity: None,
         data_since: None,
+        outdated_until: None,
         last_backup: None,
     });
     History::new(&listed(text), cluster().as_str(), "my.db", record.as_ref())

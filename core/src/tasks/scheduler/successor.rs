@@ -143,7 +143,7 @@ fn lost_blob(state: &State, task: &Task) -> Option<String> {
     let lost =
         blobs.find(|it| !present.contains(it) && copies_of(state, [*it].into_iter()) == 0)?;
     Some(format!(
-        "no reachable node has blob {} of its image or of a directory: see `swarmlet doctor`",
+        "no available node has blob {} of its image or of a directory: see `swarmlet doctor`",
         lost.short()
     ))
 }

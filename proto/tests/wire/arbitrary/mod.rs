@@ -456,6 +456,7 @@ fn volume() -> impl Strategy<Value = Volume> {
     (name, version(), timestamp(), node_id(), text(), note).prop_map(
         |(name, version, created_at, node, hostname, note)| Volume {
             data_since: note.as_ref().map(|it| it.data),
+            outdated_until: note.as_ref().map(|it| it.backup.at),
             last_backup: note.map(|it| it.backup),
             is_per_node: name.len().is_multiple_of(2),
             identity: name.ends_with('1').then(|| hostname.clone()),

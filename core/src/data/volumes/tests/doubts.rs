@@ -128,6 +128,19 @@ impl Hosts {
         self.restart(self.world.state.clone());
     }
 
+    /// The restore has the volume in its backup set.
+    fn return_from_set(&mut self) -> LostVolume {
+        let lost = LostVolume {
+            name: "data".to_owned(),
+            node: node_id(2),
+        };
+        Arc::make_mut(self.world.state.cluster.as_mut().unwrap()).returning = Some(Returning {
+            set: "s3://bkt/p".to_owned(),
+            volumes: vec![lost.clone()],
+        });
+        lost
+    }
+
     fn remove(&mut self, host: u8) {
         let number = self.node(host);
         // Tests do not tell managers from workers.
@@ -264,14 +277,27 @@ fn an_unknown_copy_without_a_stamp_is_a_doubt() {
 }
 
 #[test]
-fn a_copy_that_was_replaced_after_the_restore_is_a_doubt() {
-    let mut hosts = Hosts::new(4);
-    hosts.force_new_cluster();
-    hosts.rejoin(2);
-    hosts.connect(&[1, 3]);
-    hosts.world.ok(hosts.choice(3));
-    hosts.connect(&[1, 3, 2, 1, 3]);
-    assert!(hosts.is_in_doubt());
+fn a_copy_that_returns_is_a_doubt_unless_a_user_has_replaced_it() {
+    let check = |has_moved: bool, is_automatic: bool, late: u8| {
+        let mut hosts = Hosts::new(4);
+        let backup = hosts.world.state.clone();
+        if has_moved {
+            hosts.move_to(3, &[3]);
+        }
+        hosts.restart(backup);
+        if is_automatic {
+            hosts.return_from_set();
+        }
+        hosts.rejoin(2);
+        hosts.rejoin(3);
+        hosts.connect(&[1]);
+        hosts.world.ok(hosts.choice(1));
+        hosts.connect(&[1, late, 1]);
+        hosts.is_in_doubt()
+    };
+    assert!(!check(false, false, 2), "the user has given this copy up");
+    assert!(check(false, true, 2), "no user has decided");
+    assert!(check(true, false, 3), "the user has not known this copy");
 }
 
 #[test]
@@ -366,14 +392,7 @@ fn an_older_node_gets_no_stamp_that_it_cannot_store() {
 fn the_source_of_an_earlier_move_does_not_pass_for_a_lost_volume() {
     let mut hosts = Hosts::new(4);
     hosts.force_new_cluster();
-    let lost = LostVolume {
-        name: "data".to_owned(),
-        node: node_id(2),
-    };
-    Arc::make_mut(hosts.world.state.cluster.as_mut().unwrap()).returning = Some(Returning {
-        set: "s3://bkt/p".to_owned(),
-        volumes: vec![lost.clone()],
-    });
+    let lost = hosts.return_from_set();
     hosts.world.node_is(2, NodeState::Down);
     hosts.rejoin(1);
     hosts.connect(&[1, 3]);

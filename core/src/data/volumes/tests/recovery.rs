@@ -164,6 +164,7 @@ fn a_backup_replaces_only_a_copy_that_is_still_given_up() {
 fn a_newer_copy_that_reports_after_the_return_of_a_backup_is_noticed() {
     for (later, late) in [(&[1][..], 1), (&[], 2)] {
         let mut hosts = Hosts::restored(later);
+        returns(&mut hosts.world);
         let node = Box::new(node(3));
         hosts.world.ok(Command::AddNode { node });
         has(&mut hosts.world, 3, &[plain("data", "3")]);

@@ -227,7 +227,7 @@ fn a_task_stays_if_the_stored_image_of_its_successor_is_lost() {
             variants: vec![variant],
         });
     });
-    check_spared(&mut world, "no reachable node has blob");
+    check_spared(&mut world, "no available node has blob");
 }
 
 #[test]
