@@ -5,10 +5,10 @@ use tonic::metadata::MetadataValue;
 
 use swarmlet_core::apply::{Rejection, RejectionKind};
 use swarmlet_core::edit::EditError;
-use swarmlet_core::model::InvalidSpec;
+use swarmlet_core::model::{InvalidSpec, Node};
 use swarmlet_core::schema::NotYet;
 
-use crate::raft::{MembersError, ProposeError};
+use crate::raft::{MembersError, ProposeError, Raft};
 use crate::random::NoRandomness;
 
 /// Docker's text for managers without a quorum.
@@ -25,6 +25,23 @@ pub(crate) fn not_leader() -> Status {
         .metadata_mut()
         .insert(NOT_LEADER_KEY, MetadataValue::from_static("1"));
     status
+}
+
+/// Why this manager does not get the latest state.
+pub(crate) fn why_outdated(raft: &Raft) -> String {
+    if let Some(disks) = raft.full_disks() {
+        return disks.to_string();
+    }
+    if !raft.is_left_behind() {
+        return NO_LEADER.to_owned();
+    }
+    let state = raft.state();
+    let is_own = |node: &&Node| node.manager.iter().any(|it| it.raft_id == raft.raft_id());
+    let host = state
+        .nodes()
+        .find(is_own)
+        .map_or("this host", |node| &node.description.hostname);
+    format!("the disk of {host} is full: free up disk space, or use another manager")
 }
 
 /// Status of a failed proposal.

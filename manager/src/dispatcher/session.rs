@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! opened ──hello──► state is current ──► node is ready ──► Welcome, complete set, table, managers ──► differences …
-//!     ends when: the agent goes · a later session replaces it · the node is removed or leaves · shutdown
+//!     ends when: the agent goes · a later session replaces it · the node is removed or leaves · a full disk · shutdown
 //! ```
 
 use std::net::IpAddr;
@@ -88,6 +88,10 @@ impl Session {
             leader = self.collector.leader_probe().lost() => Err(Status::unavailable(format!(
                 "this manager cannot reach the leader at {leader}"
             ))),
+            // The agent would get no further assignments or tables, although it counts as ready.
+            () = self.raft.left_behind() => Err(Status::unavailable(
+                "the disk of this manager is full, so its state is outdated"
+            )),
             end = self.talk(&mut inbound, sessions) => end,
         };
         let reason = end.as_ref().err().map(Status::message);

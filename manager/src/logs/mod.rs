@@ -121,7 +121,7 @@ impl Logs for LogsService {
         if !is_current {
             outbox.warn(format!(
                 "this manager may not know the latest tasks: {}",
-                status::NO_LEADER
+                status::why_outdated(&self.raft)
             ));
         }
 

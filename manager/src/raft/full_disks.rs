@@ -1,8 +1,9 @@
-//! Carries out the decisions of [`swarmlet_core::disk_space`] on the leader: it hands over, or says why nothing is written.
+//! Carries out the decisions of [`swarmlet_core::disk_space`]: a leader hands over, or says why nothing is written. A follower
+//! that stores no entries gives up its sessions with nodes.
 
 use std::time::Duration;
 
-use swarmlet_core::disk_space::{self, FullDisks, Lead};
+use swarmlet_core::disk_space::{self, FOLLOWER_FLOOR_BYTES, FullDisks, Lead};
 use tokio::time::{sleep, timeout};
 
 use super::Raft;
@@ -24,10 +25,28 @@ impl Raft {
         (has_leader && !full.is_empty()).then(|| FullDisks::of(&self.state(), &full))
     }
 
-    /// Watches the disks whenever this manager leads. Never returns.
+    /// Whether this manager has no room for the entries that the others commit, so that its state gets ever older.
+    pub(crate) fn is_left_behind(&self) -> bool {
+        let leadership = *self.inner.leadership.borrow();
+        let free_bytes = self.inner.space.free_bytes();
+        free_bytes.is_some_and(|free| free < FOLLOWER_FLOOR_BYTES)
+            && leadership.leader.is_some()
+            && !leadership.is_self
+            && self.inner.liveness.disks.full().is_empty()
+    }
+
+    /// Resolves while this manager [is left behind](Self::is_left_behind).
+    pub(crate) async fn left_behind(&self) {
+        // The sender lives as long as this handle.
+        let _ = self.inner.left_behind.subscribe().wait_for(|is| *is).await;
+    }
+
+    /// Watches the disks. Never returns.
     pub(super) async fn watch_disks(self) {
         loop {
             sleep(INTERVAL).await;
+            let (sender, now) = (&self.inner.left_behind, self.is_left_behind());
+            sender.send_if_modified(|before| std::mem::replace(before, now) != now);
             match self.judge_disks() {
                 None => {}
                 Some(Lead::Keep) => self.announce(&[]),

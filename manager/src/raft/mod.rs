@@ -129,6 +129,7 @@ struct Inner {
     events: Events,
     comparison: Comparison,
     space: Arc<FreeSpace>,
+    left_behind: watch::Sender<bool>,
     time: Arc<Time>,
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,

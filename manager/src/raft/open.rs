@@ -106,6 +106,7 @@ impl Raft {
                 marks,
             },
             space: FreeSpace::watch(config.dir.clone(), stop.clone()),
+            left_behind: watch::Sender::default(),
             time,
             state,
             leadership: leadership.subscribe(),

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use swarmlet_core::disk_space::FullDisks;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, address};
 use super::commands::{add, has};
-use super::disk::leave_free;
+use super::disk::{free_bytes, leave_free};
 use crate::raft::ProposeError;
 
 /// Longer than a check of the disks, a hand-over and an election together.
@@ -43,6 +44,9 @@ async fn stays(cluster: &Cluster, leader: u64, full: &[u64]) {
         assert_eq!(written.err(), disks.clone().map(ProposeError::DisksFull));
         for (id, node) in &cluster.nodes {
             assert_eq!(node.raft.full_disks(), disks, "on manager {id}");
+            let has_no_room = free_bytes(&cluster.dir_of(*id)).is_some_and(|free| free < 32 << 20);
+            let is_told = node.raft.left_behind().now_or_never().is_some();
+            assert_eq!(is_told, has_no_room && full.is_empty(), "on manager {id}");
         }
         sleep(Duration::from_millis(700)).await;
     }
