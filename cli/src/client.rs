@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use swarmlet_core::model::{
@@ -12,7 +13,7 @@ use swarmlet_core::model::{
 };
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
-use swarmlet_proto::rpc::STALE_KEY;
+use swarmlet_proto::rpc::{FULL_DISKS_KEY, STALE_KEY};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::backup_schedules_client::BackupSchedulesClient;
 use swarmlet_proto::v1::control_client::ControlClient;
@@ -51,6 +52,9 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(250);
 /// Whether any reply was stale. Global, because a command is one process and receives replies
 /// in many places.
 static STALE_SEEN: AtomicBool = AtomicBool::new(false);
+
+/// The warning about full disks in the last reply, if it had one.
+static FULL_DISKS: Mutex<Option<String>> = Mutex::new(None);
 
 const NO_DAEMON_ADVICE: &str = if cfg!(target_os = "linux") {
     "Is the daemon running? (see `swarmlet doctor`)"
@@ -419,11 +423,11 @@ pub(crate) async fn call_within<T>(
         (!waiting::is_explained()).then(|| Wait::at_most(deadline, "an answer of the daemon"));
     match tokio::time::timeout(deadline, request).await {
         Ok(Ok(response)) => {
-            note_stale(response.metadata());
+            note_warnings(response.metadata());
             Ok(response.into_inner())
         }
         Ok(Err(status)) => {
-            note_stale(status.metadata());
+            note_warnings(status.metadata());
             Err(status_error(&status))
         }
         Err(_) => Err(ClientError::Deadline(deadline)),
@@ -454,8 +458,22 @@ pub(crate) async fn repeat<T>(
     }
 }
 
-fn note_stale(metadata: &MetadataMap) {
+fn note_warnings(metadata: &MetadataMap) {
     STALE_SEEN.fetch_or(metadata.contains_key(STALE_KEY), Ordering::Relaxed);
+    let warning = metadata.get(FULL_DISKS_KEY);
+    let warning = warning.map(|text| String::from_utf8_lossy(text.as_bytes()).into_owned());
+    *FULL_DISKS.lock().unwrap_or_else(PoisonError::into_inner) = warning;
+}
+
+/// Warns that the cluster cannot store changes, unless the command's error says the same.
+pub(crate) fn warn_of_full_disks(error: Option<&str>) {
+    let warning = FULL_DISKS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .take();
+    if let Some(warning) = warning.filter(|text| error.is_none_or(|error| !error.contains(text))) {
+        eprintln!("WARNING: {warning}");
+    }
 }
 
 /// Whether a manager has answered this command without a leader.

@@ -16,7 +16,7 @@ use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, ClusterCommand, ClusterRestoreArgs, Command, with_examples};
-use crate::client::{ClientError, warn_of_stale};
+use crate::client::{ClientError, warn_of_full_disks, warn_of_stale};
 use crate::commands::project::name::Prefer;
 use crate::progress::Failed;
 use crate::remote::{SocketFrom, Target};
@@ -44,6 +44,7 @@ pub(crate) fn main() -> ExitCode {
     match run(cli) {
         Ok(code) => {
             warn_of_stale();
+            warn_of_full_disks(None);
             code
         }
         Err(error) => {
@@ -51,6 +52,7 @@ pub(crate) fn main() -> ExitCode {
             if !matches!(error.downcast_ref(), Some(ClientError::Unavailable(_))) {
                 warn_of_stale();
             }
+            warn_of_full_disks(Some(&one_line(&error)));
             match error.downcast_ref::<swarmlet_compose::Errors>() {
                 Some(mistakes) => mistakes.0.iter().for_each(|one| eprintln!("Error: {one}")),
                 None => eprintln!("Error: {}", one_line(&error)),

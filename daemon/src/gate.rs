@@ -12,7 +12,7 @@ use axum::extract::{Request, State};
 use axum::http::HeaderValue;
 use axum::middleware::Next;
 use axum::response::Response;
-use swarmlet_proto::rpc::{Answerer, Effect, Rpc, Socket, USER_KEY};
+use swarmlet_proto::rpc::{Answerer, Effect, FULL_DISKS_KEY, Rpc, Socket, USER_KEY};
 use swarmlet_proto::user::{User, UserRole};
 use tonic::{Code, Status};
 use tower::ServiceExt;
@@ -71,10 +71,19 @@ pub(crate) async fn route(
 }
 
 async fn answer(rpc: &Rpc, views: &Views, request: Request, next: Next) -> Response {
-    match rpc.answerer {
+    let mut response = match rpc.answerer {
         Answerer::Daemon => next.run(request).await,
         _ => control(views, request).await,
+    };
+    if let Some(warning) = full_disks(&views.now()) {
+        response.headers_mut().insert(FULL_DISKS_KEY, warning);
     }
+    response
+}
+
+fn full_disks(phase: &Phase) -> Option<HeaderValue> {
+    let disks = phase.active()?.manager.as_ref()?.raft().full_disks()?;
+    HeaderValue::from_str(&disks.to_string()).ok()
 }
 
 /// Forwards a call to the manager, or refuses it.

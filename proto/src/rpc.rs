@@ -11,6 +11,9 @@ use Socket::{Admin, Closed, Viewer};
 /// The metadata key of an answer that a manager gave from its own replica, because it found no leader.
 pub const STALE_KEY: &str = "x-swarmlet-stale";
 
+/// The metadata key of every answer on a manager's local socket while full disks stop all writes. Its value is the warning.
+pub const FULL_DISKS_KEY: &str = "x-swarmlet-full-disks";
+
 /// The metadata key with the name of a request's [user](crate::user). The daemon replaces what a client has sent.
 pub const USER_KEY: &str = "x-swarmlet-user";
 

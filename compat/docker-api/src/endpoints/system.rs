@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use swarmlet_core::model::go_architecture;
-use swarmlet_proto::rpc::STALE_KEY;
+use swarmlet_proto::rpc::{FULL_DISKS_KEY, STALE_KEY};
 use swarmlet_proto::v1;
 
 use super::swarm;
@@ -89,6 +89,10 @@ async fn add_cluster(api: &Api, info: &mut Value) -> Result<()> {
         warnings.push(json!(
             "WARNING: the swarm does not have a leader; lists show the last state known to this manager and may be stale"
         ));
+    }
+    if let Some(text) = cluster.metadata().get(FULL_DISKS_KEY) {
+        let text = String::from_utf8_lossy(text.as_bytes());
+        warnings.push(json!(format!("WARNING: {text}")));
     }
     if !warnings.is_empty() {
         swarm["Warnings"] = json!(warnings);
