@@ -1,5 +1,7 @@
 //! Disks of managers are full, or fail.
 
+mod healing;
+
 use std::{
     fs,
     path::PathBuf,
@@ -89,12 +91,13 @@ impl<'a> Disk<'a> {
         let free = self.free_mib()?;
         let taken = free.saturating_sub(left_mib);
         ensure!(taken > 0, "{free} MiB are free");
-        let size = format!("{taken}M");
         let ballast = self.ballast();
-        let ballast = ballast.to_string_lossy();
-        self.host
-            .run("fallocate", &["--length", &size, &ballast])?
-            .success()?;
+        let ballast = ballast.display();
+        // An earlier call may have left a file.
+        let grow = format!(
+            "touch {ballast} && fallocate --offset $(stat -c %s {ballast}) --length {taken}M {ballast}"
+        );
+        self.host.run("sh", &["-c", &grow])?.success()?;
         Ok(())
     }
 
@@ -183,7 +186,7 @@ fn replace_daemon(cluster: &Cluster, host: &Host) -> Pid {
 }
 
 #[test]
-fn a_full_disk_stops_writes_and_nothing_else_and_ends_without_a_restart() {
+fn one_full_disk_stops_nothing_and_ends_without_a_restart() {
     let _alone = alone().unwrap();
     let cluster = Cluster::without_swarm().unwrap();
     let disks = serving(&cluster, Disk::small);
@@ -192,35 +195,26 @@ fn a_full_disk_stops_writes_and_nothing_else_and_ends_without_a_restart() {
     let running = load(&cluster, 80, CLIENTS).unwrap();
     let history = History::new("w");
     let leader = cluster.leader(&cluster.hosts[0]).unwrap();
-    let [leads, follower, other] = [0, 1, 2].map(|step| &cluster.hosts[(leader + step) % 3]);
-    let [own, followers, _] = [0, 1, 2].map(|step| &disks[(leader + step) % 3]);
+    let [follower, one, other] = [0, 1, 2].map(|step| &cluster.hosts[(leader + step) % 3]);
+    let disk = &disks[leader];
 
-    own.fill(40).unwrap();
-    for host in [leads, follower] {
-        let refused = history.write(host).unwrap();
-        assert_ne!(refused.code, Some(0), "{refused:?}");
-        for words in ["writes are refused below 64 MiB", "free up disk space"] {
-            assert!(refused.stderr.contains(words), "{refused:?}");
-        }
-    }
-    let left = own.free_mib().unwrap();
-    noted(
-        "free on a disk on which writes have stopped",
-        &format!("{left} MiB"),
+    // The first write finds the disk full, and succeeds all the same.
+    disk.fill(40).unwrap();
+    let filled = Instant::now();
+    history.write(follower).unwrap().success().unwrap();
+    within(
+        "a write after the leader's disk has filled",
+        filled.elapsed(),
+        NEW_LEADER,
     );
-    assert!(left > 0, "writes went on until the disk was full");
-    own.fill_up().unwrap();
-    thread::sleep(FULL);
-    own.make_room().unwrap();
-    let back = history.back(other, Instant::now()).unwrap();
-    within("writes again once there is room", back, NEW_LEADER);
+    assert_ne!(cluster.leader(one).unwrap(), leader);
 
-    // A follower: the others go on without it.
-    followers.fill_up().unwrap();
+    // It is a follower now: the others go on without it.
+    disk.fill_up().unwrap();
     let full = Instant::now();
     let mut written = 0;
     while full.elapsed() < FULL {
-        let output = history.write([leads, other][written % 2]).unwrap();
+        let output = history.write([one, other][written % 2]).unwrap();
         output.success().unwrap();
         written += 1;
     }
@@ -228,7 +222,7 @@ fn a_full_disk_stops_writes_and_nothing_else_and_ends_without_a_restart() {
         "writes while the disk of a follower is full",
         &written.to_string(),
     );
-    followers.make_room().unwrap();
+    disk.make_room().unwrap();
     let room = Instant::now();
     let now = replicas_agree(&cluster).unwrap();
     within(
@@ -249,7 +243,7 @@ fn a_full_disk_stops_writes_and_nothing_else_and_ends_without_a_restart() {
         .filter(|(now, then)| now != then);
     at_most("daemons that ended", ended.count() as u64, 0);
 
-    restart_on_a_full_disk(&cluster, follower, followers);
+    restart_on_a_full_disk(&cluster, follower, disk);
     nothing_restarted(&cluster, &before);
 }
 
