@@ -71,19 +71,7 @@ impl Case<'_> {
                 )
             }),
         };
-        let mut tasks: Vec<&Task> = state
-            .tasks_of(&service.id)
-            .filter(|it| it.is_live())
-            .collect();
-        tasks.sort_by_key(|task| task.is_member());
-        let obstacle = |task: &&Task| {
-            let is_next = task.is_member() && task.status.state <= TaskState::Ready;
-            let obstacle = is_next.then(|| scheduler::start_obstacle(state, task))??;
-            Some(format!("task {} cannot start: {obstacle}", task.name()))
-        };
-        let activity = |task: &&Task| Some(format!("task {} {}", task.name(), doing(task)?));
-        let doing = tasks.iter().find_map(obstacle);
-        let doing = doing.or_else(|| tasks.iter().find_map(activity));
+        let doing = awaited_task(state, service);
         self.until(
             doing.as_deref().unwrap_or("watches its new tasks"),
             deadline,
@@ -100,6 +88,23 @@ impl Case<'_> {
     fn left(&self, at: Timestamp) -> Value {
         Value::Duration(Duration::from_secs(at.since(self.now).as_secs() + 1))
     }
+}
+
+/// Names a task that the verdict waits for, and what it does.
+fn awaited_task(state: &State, service: &Service) -> Option<String> {
+    let mut tasks: Vec<&Task> = state
+        .tasks_of(&service.id)
+        .filter(|it| it.is_live())
+        .collect();
+    tasks.sort_by_key(|task| task.is_member());
+    let obstacle = |task: &&Task| {
+        let is_next = task.is_member() && task.status.state <= TaskState::Ready;
+        let obstacle = is_next.then(|| scheduler::start_obstacle(state, task))??;
+        Some(format!("task {} cannot start: {obstacle}", task.name()))
+    };
+    let activity = |task: &&Task| Some(format!("task {} {}", task.name(), doing(task)?));
+    let doing = tasks.iter().find_map(obstacle);
+    doing.or_else(|| tasks.iter().find_map(activity))
 }
 
 /// Why a live task does not serve.
