@@ -9,7 +9,7 @@ use crate::raft::Raft;
 
 /// Never returns.
 pub(super) async fn run(raft: &Raft) {
-    let mut unstored = Notifier::default();
+    let (mut unstored, mut last) = (Notifier::default(), WriteStatus::Unclear);
     loop {
         sleep(ROUND).await;
         let (state, now) = (raft.state(), raft.now());
@@ -20,7 +20,11 @@ pub(super) async fn run(raft: &Raft) {
         if !unstored.is_on() {
             continue;
         }
-        notifications::observe_writes(&mut unstored, &state, &status(raft), now);
+        // For a moment, a new leader still has the news of its predecessor. So a status counts from its second round.
+        let before = std::mem::replace(&mut last, status(raft));
+        if before == last {
+            notifications::observe_writes(&mut unstored, &state, &last, now);
+        }
         if let Some(message) = notifications::begin(&mut unstored, now) {
             let result = post(raft, &unstored.url, &message).await;
             notifications::end(&mut unstored, &message, result, raft.now());
