@@ -285,11 +285,12 @@ pub(super) fn choose(state: &mut State, change: Change, copy: &VolumeCopy) -> Ou
     if list.pending_removals().any(|it| it.name == *name) {
         return Err(Rejection::CopyBeingRemoved(name.clone()));
     }
-    if let Some(volume) = state.volume(name) {
-        if !volume.is_per_node && volume.node == *node && volume.identity.as_ref() == Some(identity)
-        {
-            return Ok(Vec::new());
-        }
+    if let Some(volume) = state.volume(name)
+        && !volume.is_per_node
+        && volume.node == *node
+        && volume.identity.as_ref() == Some(identity)
+    {
+        return Ok(Vec::new());
     }
     let found = state.node(node).zip(list.get(name));
     let found = found.filter(|_| is_in_force(state, AGREEING_STAMPS));
