@@ -15,11 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
+use swarmlet_core::expulsion::Expulsion;
 use swarmlet_core::model::{ClusterId, NodeId, NodeProblem, Place, Resources, Task};
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::IdentityStore;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::blobs::Blobs;
@@ -31,7 +33,6 @@ use crate::credentials::Credentials;
 use crate::description::{GenericResources, NodeFacts};
 use crate::diagnosis::{self, Told, Watched, Watcher};
 use crate::executor::Executor;
-use crate::expulsion::Expulsion;
 use crate::files::{Files, Vault};
 use crate::membership::Membership;
 use crate::network::HostNetwork;
@@ -295,6 +296,7 @@ impl Agent {
             farewell: farewell.clone(),
             reader: LenientReader::default(),
             expulsion: Expulsion::default(),
+            started: Instant::now(),
             logged: BTreeMap::new(),
         };
         let mut parts = JoinSet::new();

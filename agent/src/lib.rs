@@ -25,7 +25,6 @@ mod credentials;
 mod description;
 mod diagnosis;
 mod executor;
-mod expulsion;
 pub mod files;
 mod forwarder;
 mod host_use;

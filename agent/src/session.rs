@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_core::endpoints::Table;
+use swarmlet_core::expulsion::{Expulsion, ExpulsionStep};
 use swarmlet_core::model::{NodeDescription, Role, Version};
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::LenientReader;
@@ -48,7 +49,6 @@ use crate::connection::Connection;
 use crate::description::{NodeFacts, describe};
 use crate::diagnosis::{Told, Views};
 use crate::executor::Executor;
-use crate::expulsion::{self, Expulsion, Step};
 use crate::membership::{Membership, Past};
 use crate::network::NetworkSupport;
 use crate::publisher::Publisher;
@@ -107,6 +107,8 @@ pub(crate) struct Session {
     /// Decodes leniently, because the manager may run another version.
     pub(crate) reader: LenientReader,
     pub(crate) expulsion: Expulsion,
+    /// When the agent started.
+    pub(crate) started: Instant,
     /// The last logged error of each manager, since the last session.
     pub(crate) logged: BTreeMap<SocketAddr, String>,
 }
@@ -165,22 +167,24 @@ impl Session {
 
     /// Takes the next step for a node that was removed from the swarm.
     async fn wind_down(&mut self) {
-        match self.expulsion.next(Instant::now()) {
-            Some(Step::Drain) => self.tables.send_modify(|table| {
-                let node = self.identities.identity().node.clone();
-                *table = table
-                    .take()
-                    .map(|table| Arc::new(expulsion::without(&table, &node)));
-            }),
-            Some(Step::Stop) => {
-                tracing::warn!("this node was removed from its swarm: stopping its tasks");
-                let none = Assignments {
-                    complete: true,
-                    ..Assignments::default()
-                };
-                self.worker.assign(none).await;
-            }
-            None => {}
+        let Some(step) = self.expulsion.next(self.started.elapsed()) else {
+            return;
+        };
+        let node = self.identities.identity().node.clone();
+        self.tables.send_modify(|table| {
+            *table = table
+                .take()
+                .map(|table| Arc::new(step.table(&table, &node)));
+        });
+        if step == ExpulsionStep::Stop {
+            tracing::warn!(
+                "this node was removed from its swarm: stopping its tasks and closing its ports"
+            );
+            let none = Assignments {
+                complete: true,
+                ..Assignments::default()
+            };
+            self.worker.assign(none).await;
         }
     }
 

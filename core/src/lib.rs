@@ -57,8 +57,8 @@ pub use data::{
     restore, volumes,
 };
 pub use nodes::{
-    clock, diagnosis, disk_space, divergence, engine_restart, hosts, leader, liveness, notices,
-    recovery, rejoin, seats,
+    clock, diagnosis, disk_space, divergence, engine_restart, expulsion, hosts, leader, liveness,
+    notices, recovery, rejoin, seats,
 };
 pub use observe::{condition, events, exec, findings, logs, notifications, usage, viewer};
 pub use rollout::{

@@ -237,51 +237,22 @@ impl Watcher {
         silent.map(|peer| peer.place.node.clone()).collect()
     }
 
-    /// Returns the ports to try, each with its reason.
+    /// Returns the ports to try, each with its reason: those from the managers, or otherwise those of the known managers.
     fn wanted(&self) -> Vec<(Target, Interest)> {
-        let (ports, is_manager) = (self.ports(), self.is_manager());
-        let silent = self.silent();
-        let with_interest = |target: Target| match target.port {
-            _ if silent.contains(&target.node) => (target, Interest::SilentNode),
-            ProbedPort::Cluster if is_manager => (target, Interest::BetweenManagers),
-            _ => (target, Interest::Usual),
-        };
-        ports.into_iter().map(with_interest).collect()
-    }
-
-    /// Returns the ports to try: those from the managers, or otherwise those of the known managers.
-    fn ports(&self) -> Vec<Target> {
         let told = self.told.borrow();
-        let mut wanted = Vec::new();
-        for peer in &told.peers {
-            let ports = [
-                (ProbedPort::Tasks, peer.probe_port),
-                (ProbedPort::Relay, peer.relay_port),
-            ];
-            let open = ports.into_iter().filter(|(_, number)| *number != 0);
-            wanted.extend(open.map(|(port, number)| Target {
-                node: peer.place.node.clone(),
-                port,
-                address: SocketAddr::new(peer.place.address, number),
-            }));
-            wanted.extend(peer.manager.map(|address| Target {
-                node: peer.place.node.clone(),
-                port: ProbedPort::Cluster,
-                address,
-            }));
+        if !told.peers.is_empty() {
+            return diagnosis::probes::wanted(&self.own.node, &told.peers);
         }
-        if told.peers.is_empty() {
-            let others = self
-                .managers
-                .iter()
-                .filter(|at| at.ip() != self.own.address);
-            wanted.extend(others.map(|&address| Target {
-                node: unnamed(address).node,
-                port: ProbedPort::Cluster,
-                address,
-            }));
-        }
-        wanted
+        let others = self
+            .managers
+            .iter()
+            .filter(|at| at.ip() != self.own.address);
+        let target = |&address| Target {
+            node: unnamed(address).node,
+            port: ProbedPort::Cluster,
+            address,
+        };
+        others.map(|at| (target(at), Interest::Usual)).collect()
     }
 
     fn publish(&self, targets: &Targets, host: Observation, now: Instant) {

@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub(super) use swarmlet_core::diagnosis::probes::{
+    ProbeInterest as Interest, ProbeTarget as Target,
+};
 use swarmlet_core::diagnosis::{Failing, ProbedPort, SUSPECT};
 use swarmlet_core::model::{Closed, NodeId};
 use tokio::time::Instant;
@@ -43,25 +46,6 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 /// How long a rejection also explains attempts without an answer. A firewall such as firewalld rejects about one
 /// attempt per second and drops the others. Each change of the reason would go through the managers' log.
 const REJECTION_LASTS: Duration = Duration::from_secs(10);
-
-/// A port of another node.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Target {
-    pub(crate) node: NodeId,
-    pub(crate) port: ProbedPort,
-    pub(crate) address: SocketAddr,
-}
-
-/// Why a port is tried.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Interest {
-    #[default]
-    Usual,
-    /// Raft depends on it.
-    BetweenManagers,
-    /// The leader waits for the result.
-    SilentNode,
-}
 
 /// All ports and their status.
 #[derive(Debug, Default)]

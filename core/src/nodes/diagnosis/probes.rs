@@ -1,0 +1,59 @@
+//! Decides on a node which ports of the cluster it tries. The agent and the simulation both call [`wanted`].
+
+use std::net::SocketAddr;
+
+use super::{Peer, ProbedPort};
+use crate::model::NodeId;
+
+/// A port of a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProbeTarget {
+    /// The node that has the port.
+    pub node: NodeId,
+    /// The kind of port.
+    pub port: ProbedPort,
+    /// Where to connect.
+    pub address: SocketAddr,
+}
+
+/// Why a port is tried.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProbeInterest {
+    /// A firewall may have closed it.
+    #[default]
+    Usual,
+    /// Raft depends on it.
+    BetweenManagers,
+    /// The leader waits for the result.
+    SilentNode,
+}
+
+/// The ports that the node `own` tries, each with its reason.
+#[must_use]
+pub fn wanted(own: &NodeId, peers: &[Peer]) -> Vec<(ProbeTarget, ProbeInterest)> {
+    let is_own_manager = |peer: &Peer| peer.place.node == *own && peer.manager.is_some();
+    let is_manager = peers.iter().any(is_own_manager);
+    let mut wanted = Vec::new();
+    for peer in peers {
+        let at = |number| (number != 0).then(|| SocketAddr::new(peer.place.address, number));
+        let ports = [
+            (ProbedPort::Tasks, at(peer.probe_port)),
+            (ProbedPort::Relay, at(peer.relay_port)),
+            (ProbedPort::Cluster, peer.manager),
+        ];
+        for (port, address) in ports {
+            let interest = match port {
+                _ if peer.is_silent => ProbeInterest::SilentNode,
+                ProbedPort::Cluster if is_manager => ProbeInterest::BetweenManagers,
+                _ => ProbeInterest::Usual,
+            };
+            let target = address.map(|address| ProbeTarget {
+                node: peer.place.node.clone(),
+                port,
+                address,
+            });
+            wanted.extend(target.map(|target| (target, interest)));
+        }
+    }
+    wanted
+}
