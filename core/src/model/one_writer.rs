@@ -5,7 +5,8 @@
 //!
 //! Such data needs two more rules. A task that must leave its node stops before its replacement starts, and an
 //! unhealthy task counts as failed only once its container has stopped. A node that is down is waited for only while its
-//! host answers (`core/src/tasks/scheduler/writers.rs`).
+//! host answers (`core/src/tasks/scheduler/writers.rs`). In return, a node does not start such a task without evidence
+//! that it has no successor (`core/src/nodes/local_start.rs`).
 
 use super::container::TaskSpec;
 use super::mode::ServiceMode;
@@ -103,7 +104,12 @@ impl Task {
         Some(self.expand(&mount.describe()))
     }
 
-    /// The same for all volumes and data directories, as if both tasks had the same node.
+    /// Names the first data on shared storage to which it writes, for messages.
+    pub(crate) fn shared_data_name(&self) -> String {
+        self.data_shared_with(self).unwrap_or_default()
+    }
+
+    /// Names a volume or a data directory to which both tasks would write if they had the same node.
     pub(crate) fn data_written_with(&self, other: &Self) -> Option<String> {
         let is_theirs = |mount: &&Mount| {
             other.spec.written_data().any(|it| {

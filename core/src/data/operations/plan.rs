@@ -319,7 +319,7 @@ pub fn check_fenced(state: &State, name: &str) -> Result<(), Refused> {
     Err(Refused(format!(
         "a task may still write to volume {name} on {host}, which is down but still answers: start swarmlet there, \
          run `swarmlet leave --force` there and join it again with its data, or \
-         stop the container and run `swarmlet node rm --force {host}`"
+         stop both swarmlet and the container and run `swarmlet node rm --force {host}`"
     )))
 }
 

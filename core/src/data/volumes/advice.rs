@@ -53,7 +53,7 @@ pub(crate) fn remedy(state: &State, name: &str, other: Option<&str>) -> String {
         let then = backup.map_or(String::new(), |it| format!(", and then {it}"));
         return format!(
             "its host still answers, so start swarmlet there, run `swarmlet leave --force` there and join it again \
-             with its data, or stop the container and run `swarmlet node rm --force {host}`{then}"
+             with its data, or stop both swarmlet and the container and run `swarmlet node rm --force {host}`{then}"
         );
     }
     match (backup, other) {

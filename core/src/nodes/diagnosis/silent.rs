@@ -4,13 +4,23 @@
 //! try these ports while the node is still unknown, which costs no further wait. If a result is late, the host counts
 //! as answering until it arrives: two writers do more harm than a delay.
 //!
+//! A node that has tried the host is a *witness*. One that last reached the host and is now absent still counts for
+//! [`WITNESS_COUNTS_FOR`], because its silence says nothing about the host. A new leader does not know what absent nodes
+//! have seen, and assumes this of all that were ready for longer than the host.
+//!
 //! A host that was down without answering stays gone until its daemon reports. It has probably been restarted, and its
-//! tasks start only with the daemon.
+//! tasks start only with the daemon. That guess is not good enough for a single writer, so its host may answer again.
+
+use std::time::Duration;
 
 use super::{Failing, Heard, MAX_FAILING, Observation, ProbedPort};
-use crate::liveness::{LEFT, is_overdue};
+use crate::liveness::{HAS_LEFT, LEFT, absent_since, is_overdue};
 use crate::model::{Closed, Node, NodeState, ProblemKind, Task, Timestamp};
+use crate::scheduler::possible_writers;
 use crate::state::State;
+
+/// Longer than an upgrade or a reboot of the witness takes.
+const WITNESS_COUNTS_FOR: Duration = Duration::from_secs(300);
 
 /// The problem of a node that is not ready, if it has tasks and its host answers.
 pub(super) fn find(
@@ -19,9 +29,11 @@ pub(super) fn find(
     node: &Node,
     now: Timestamp,
 ) -> Option<ProblemKind> {
-    let has_left = heard.ages.get(&node.id) == Some(&LEFT);
+    let has_left = heard.ages.get(&node.id) == Some(&LEFT) || node.status.message == HAS_LEFT;
     let was_gone = node.status.state == NodeState::Down && !node.host_answers();
-    if has_left || was_gone || !state.tasks_on(&node.id).any(Task::is_live) {
+    let has_writers = possible_writers(state, node).next().is_some();
+    let may_run_tasks = has_writers || (!was_gone && state.tasks_on(&node.id).any(Task::is_live));
+    if has_left || !may_run_tasks || has_lost_address(state, node) {
         return None;
     }
     let is_ready = |other: &&Node| other.status.state == NodeState::Ready;
@@ -34,10 +46,40 @@ pub(super) fn find(
         .flatten()
         .partition(|one| one.has_tried(&node.id));
     let is_assumed = match node.host_answers() {
-        true => is_open || !late.is_empty(),
+        true => {
+            is_open
+                || !late.is_empty()
+                || (has_writers && has_absent_witness(state, heard, node, now))
+        }
         false => !late.is_empty() && is_overdue(state, node, now),
     };
     (is_assumed || tried.iter().any(|one| reaches(one, node))).then_some(ProblemKind::Silent)
+}
+
+/// Whether probes would reach the host of a later node.
+pub(super) fn has_lost_address(state: &State, node: &Node) -> bool {
+    let place = |node: &Node| (node.description.address, node.description.task_ports);
+    let mut later = state
+        .nodes()
+        .filter(|other| other.created_at > node.created_at);
+    node.status.state == NodeState::Down && later.any(|other| place(other) == place(node))
+}
+
+fn has_absent_witness(state: &State, heard: &Heard, node: &Node, now: Timestamp) -> bool {
+    let problems = node.problems.iter().map(|problem| problem.since);
+    let silent_since = problems.fold(absent_since(state, node), Timestamp::min);
+    let mut absent = state
+        .nodes()
+        .filter(|other| !other.is_ready() && other.id != node.id);
+    absent.any(|other| {
+        let since = absent_since(state, other);
+        let has_reached = |seen: &Observation| {
+            seen.tried.iter().any(|tried| tried.contains(&node.id)) && reaches(seen, node)
+        };
+        let observation = heard.observations.get(&other.id);
+        now.since(since) < WITNESS_COUNTS_FOR
+            && observation.map_or(since > silent_since, has_reached)
+    })
 }
 
 /// Observations list only failures, so a port that is tried and not listed has answered, unless the list was cut.
@@ -59,12 +101,11 @@ fn reaches(observation: &Observation, node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::command::Command;
     use crate::diagnosis::judge;
-    use crate::testing::{World, node, node_id, spec};
+    use crate::model::{Mount, MountKind};
+    use crate::testing::{World, node, node_id, spec, volume};
 
     /// Three nodes with a task each. The third one is unknown.
     fn silent() -> World {
@@ -179,6 +220,67 @@ mod tests {
             seen.failing = vec![other; length];
             assert_eq!(answers(&mut silent(), &heard), expected);
         }
+    }
+
+    /// The third node is down and has a single writer. Only the second node reaches its host.
+    fn witnessed() -> (World, Heard) {
+        let (mut world, mut db) = (silent(), spec("db", 1));
+        db.task.containers[0].mounts = vec![Mount {
+            kind: MountKind::Bind,
+            ..volume("/mnt/db")
+        }];
+        db.task.placement.constraints = vec!["node.hostname==n3".parse().unwrap()];
+        world.node_is(3, NodeState::Ready);
+        world.create(2, db);
+        world.settle();
+        world.run_all();
+        world.node_is(3, NodeState::Unknown);
+        let mut heard = heard([Closed::Dropped, Closed::Refused]);
+        for seen in heard.observations.values_mut() {
+            seen.tried = Some([node_id(3)].into());
+        }
+        assert!(answers(&mut world, &heard));
+        world.pass(Duration::from_secs(4));
+        world.node_is(3, NodeState::Down);
+        world.pass(Duration::from_secs(10));
+        (world, heard)
+    }
+
+    #[test]
+    fn an_absent_witness_counts_for_five_minutes_even_for_a_new_leader() {
+        for is_new_leader in [false, true] {
+            let (mut world, mut heard) = witnessed();
+            world.node_is(2, NodeState::Unknown);
+            if is_new_leader {
+                heard.observations.remove(&node_id(2));
+            }
+            world.pass(Duration::from_secs(299));
+            assert!(answers(&mut world, &heard));
+            world.pass(Duration::from_secs(1));
+            assert!(!answers(&mut world, &heard));
+        }
+    }
+
+    #[test]
+    fn an_absent_node_that_did_not_reach_the_host_delays_nothing() {
+        let (mut world, mut seen) = witnessed();
+        world.node_is(1, NodeState::Unknown);
+        let dropped = seen.observations[&node_id(1)].clone();
+        seen.observations.insert(node_id(2), dropped);
+        assert!(!answers(&mut world, &seen));
+    }
+
+    #[test]
+    fn the_host_of_a_writer_may_answer_again() {
+        let (mut world, seen) = witnessed();
+        assert!(!answers(&mut world, &heard([Closed::Dropped; 2])));
+        assert!(answers(&mut world, &seen));
+        // It was another host, which now joins.
+        let mut other = node(4);
+        other.description.address = node(3).description.address;
+        let node = Box::new(other);
+        world.ok(Command::AddNode { node });
+        assert!(!answers(&mut world, &seen));
     }
 
     #[test]

@@ -69,6 +69,16 @@ pub(crate) fn is_overdue(state: &State, node: &Node, now: Timestamp) -> bool {
         && now.since(node.status.since) >= spec(state).node_replace_delay
 }
 
+/// When a node that is not ready became unknown. It was earlier if the node went down late.
+pub(crate) fn absent_since(state: &State, node: &Node) -> Timestamp {
+    let since = node.status.since;
+    if node.status.state != NodeState::Down {
+        return since;
+    }
+    let delay_ms = u64::try_from(spec(state).node_replace_delay.as_millis()).unwrap_or(u64::MAX);
+    Timestamp(since.0.saturating_sub(delay_ms))
+}
+
 /// Decides which nodes are ready, unknown and down. `heartbeats` has the age of each node's last heartbeat; nodes
 /// that are missing keep their state (see [`ages`]).
 #[must_use]
@@ -99,6 +109,8 @@ pub fn judge(
             state: verdict,
             message: match verdict {
                 NodeState::Ready => String::new(),
+                // The recovery has left its advice there.
+                _ if node.superseded => node.status.message.clone(),
                 _ if age == LEFT => HAS_LEFT.to_owned(),
                 NodeState::Unknown | NodeState::Down => {
                     let silent = silence(node, age, now);

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::model::{ManagerInfo, Node, NodeId, NodeState, Role, Timestamp, Version};
+use crate::scheduler::possible_writers;
 use crate::state::State;
 
 /// How far recovery advances the version. The lost managers may have used versions that the survivor does not
@@ -70,22 +71,31 @@ pub fn go_on_alone(state: &State, survivor: &Survivor) -> Result<State, Recovery
             // The survivor may have been about to be demoted, which would leave the cluster without a manager.
             node.spec.role = Role::Manager;
         } else {
-            leave_behind(&mut node, now);
+            leave_behind(state, &mut node, now);
         }
         next.nodes.insert(node.id.clone(), Arc::new(node));
     }
     Ok(next)
 }
 
-/// Marks a lost manager as down, so that its tasks are replaced at once.
-fn leave_behind(node: &mut Node, now: Timestamp) {
+/// Marks a lost manager as down, so that its tasks are replaced at once. One with a single writer becomes unknown instead,
+/// so that the other nodes first try whether its host answers.
+fn leave_behind(state: &State, node: &mut Node, now: Timestamp) {
+    let has_writers = possible_writers(state, node).next().is_some();
     node.manager = None;
     node.spec.role = Role::Worker;
     node.superseded = true;
-    node.problems.clear();
+    if !(has_writers && node.host_answers()) {
+        node.problems.clear();
+    }
     node.port_problems.clear();
-    if node.status.state != NodeState::Down {
-        node.status.state = NodeState::Down;
+    let absent = if has_writers {
+        NodeState::Unknown
+    } else {
+        NodeState::Down
+    };
+    if node.status.state != NodeState::Down && node.status.state != absent {
+        node.status.state = absent;
         node.status.since = now;
     }
     node.status.message = "the swarm continues without this manager since `swarmlet init \

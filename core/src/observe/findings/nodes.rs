@@ -9,11 +9,17 @@ use crate::model::{
     self, Availability, Impairment, Node, NodeState, Place, ProblemKind, Role, RuntimeKind,
     Timestamp,
 };
+use crate::scheduler::{fencing_advice, possible_writers};
 use crate::state::State;
 use crate::{diagnosis, liveness};
 
 /// An engine or a daemon restarts in less time.
 const GRACE: Duration = Duration::from_secs(60);
+
+/// A host that boots answers for some seconds before its daemon reports that no task runs.
+const DAEMON_BOOTS_WITHIN: Duration = Duration::from_secs(10);
+
+const SECOND_WRITER: &str = "second-writer";
 
 pub(super) fn find(state: &State) -> Vec<Finding> {
     let mut nodes: Vec<&Node> = state.nodes().collect();
@@ -22,6 +28,7 @@ pub(super) fn find(state: &State) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in nodes {
         found.extend(absent(node).into_iter().chain(network(node)));
+        found.extend(second_writers(state, node));
         let problems = node.problems.iter();
         found.extend(problems.map(|it| of_problem(&diagnosis::place(node), it)));
     }
@@ -88,6 +95,23 @@ pub(super) fn absent(node: &Node) -> Option<Finding> {
     );
     let found = found.posted(NODE, host, from);
     Some(found.numbered(status.since.0))
+}
+
+/// The single writers that were given up on a host that answers again.
+fn second_writers<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = Finding> {
+    let abandoned =
+        possible_writers(state, node).filter(|task| !task.is_live() && node.host_answers());
+    abandoned.map(|task| {
+        let (at, name) = (diagnosis::place(node), task.name());
+        let text = format!(
+            "task {name} was given up while {at} was unreachable, and that host answers again: {} may have two writers",
+            task.shared_data_name()
+        );
+        let found = Problem.of("writers", text, &fencing_advice(node));
+        let since = node.problems.iter().map(|problem| problem.since).min();
+        let from = since.map(|since| since.after(DAEMON_BOOTS_WITHIN));
+        found.posted(SECOND_WRITER, &format!("{} {name}", at.hostname), from)
+    })
 }
 
 /// Nodes of version 0.1 report no impairments, and a node with a loopback address is not meant to have a network.

@@ -48,7 +48,7 @@ pub(super) fn limit(pass: &Pass<'_>) -> usize {
 
 /// Keeps the given number of ended tasks in a slot. A slot in use also keeps its latest failures on each node,
 /// beyond this number, because the scheduler counts them to avoid a node on which tasks keep failing. The back-off
-/// ensures that there are only a few.
+/// ensures that there are only a few. A writer that may still run is kept for as long as its service.
 pub(super) fn past(pass: &mut Pass<'_>, service: &Service, slot: &Slot<'_>, kept: usize) {
     // A job with triggers keeps its tasks by run.
     if slot.past.is_empty() || service.spec.is_triggered() {
@@ -66,7 +66,7 @@ pub(super) fn past(pass: &mut Pass<'_>, service: &Service, slot: &Slot<'_>, kept
             *count += 1;
             counts = *count <= FAULTY;
         }
-        if position >= kept && !counts {
+        if position >= kept && !counts && !scheduler::is_abandoned_writer(pass.state, task) {
             delete(pass, task);
         }
     }

@@ -38,7 +38,10 @@ pub(super) fn reconcile(
     }
     for (number, home) in plan.missing {
         let first = restart::Plan::fresh().with_version(plan.rollout.fallback);
-        pass.create(service, first, number, home.as_ref());
+        // The last task of the slot may have been stopped without a successor, as for the removal of its node.
+        let has_writer =
+            plan.rollout.has_one_writer && slots.get(&number).is_some_and(Slot::has_writer);
+        pass.create(service, first.behind(has_writer), number, home.as_ref());
     }
     if let Phase::Ends(command) = plan.rollout.phase {
         pass.decisions.push(command.into());
@@ -95,8 +98,11 @@ fn settle(pass: &mut Pass<'_>, slot: &Slot<'_>, stays: &Task, rollout: &Rollout)
 
 /// Starts the best task of the slot as soon as the update allows it.
 fn serve(pass: &mut Pass<'_>, slot: &Slot<'_>, stays: &Task, rollout: &Rollout) {
-    let waits = rollout.waits && slot.is_left_by_another(stays);
-    let has_writer = rollout.has_one_writer && slot.has_writer(pass.state);
+    // A task that a hold displaces is told to stop only in this pass, and the hold may end before the task has.
+    let is_held = |task: &&Task| pass.state.hold_of(task).is_some();
+    let waits =
+        rollout.waits && (slot.is_left_by_another(stays) || slot.displaced.iter().any(is_held));
+    let has_writer = rollout.has_one_writer && slot.has_writer();
     if stays.restart.not_before <= pass.now && !waits && !has_writer {
         start(pass, stays);
     }
@@ -206,7 +212,7 @@ fn renew(pass: &mut Pass<'_>, service: &Service, number: u32, slot: &Slot<'_>, r
         // One of the displaced tasks must go first.
         return;
     }
-    let has_writer = rollout.has_one_writer && slot.has_writer(pass.state);
+    let has_writer = rollout.has_one_writer && slot.has_writer();
     // A slot that the update has reached keeps trying the new version.
     let fallback = |before: &Task| rollout.fallback.filter(|_| service.is_outdated(before));
     let Some(last) = slot::last(&slot.finished) else {

@@ -77,13 +77,11 @@ impl<'a> Slot<'a> {
 
     /// Whether a task may still write to the slot's data, after it was told to stop or must leave its node.
     ///
-    /// A node that is down reports no end. Its tasks are given up, unless its host still answers.
-    pub(crate) fn has_writer(&self, state: &State) -> bool {
+    /// A task on a node that is down counts until it is given up. If its successor were told to start before that, the
+    /// node could return in between and keep the task.
+    pub(crate) fn has_writer(&self) -> bool {
         let mut others = self.leaving.iter().chain(&self.displaced);
-        others.any(|task| {
-            let node = task.node.as_ref().and_then(|id| state.node(id));
-            node.is_some_and(|node| node.status.state != NodeState::Down || node.host_answers())
-        })
+        others.any(|task| task.node.is_some())
     }
 
     /// The live members that this pass stops independently of any update, because another task of the slot stays

@@ -11,11 +11,13 @@
 //! | … and the daemon returns | is withdrawn if the earlier task is still wanted |
 //! | … and the host stops answering, or the user removes the node | starts |
 //! | is on a host that no node reaches | starts once the node is down. If the host still reaches the storage, there are two writers: nothing here can fence it. |
+//! | … and the host answers again | waits, unless it has a node already. That is a finding (`findings/nodes.rs`). |
 //! | belongs to another service that continues | starts: the user has asked for both |
 
 use super::wait;
 use crate::decision::{Decision, Effect};
-use crate::model::{Node, NodeState, Service, Task};
+use crate::liveness::HAS_LEFT;
+use crate::model::{Node, NodeState, Service, Task, TaskState};
 use crate::rules::sole_writer;
 use crate::state::State;
 
@@ -44,10 +46,52 @@ pub(super) fn admit<'a>(
 /// Whether a task on a node that is down must not be given up, because its successor would be a second writer.
 pub(crate) fn is_awaited(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.node(id));
-    let service = state.service(&task.service);
-    node.is_some_and(Node::host_answers)
-        && task.spec.writes_shared_data()
-        && service.is_some_and(Service::has_one_writer)
+    node.is_some_and(Node::host_answers) && is_single_writer(state, task)
+}
+
+/// Whether a task writes to shared storage to which no other task of its slot may write at the same time.
+pub(crate) fn is_single_writer(state: &State, task: &Task) -> bool {
+    let service = || state.service(&task.service);
+    task.spec.writes_shared_data() && service().is_some_and(Service::has_one_writer)
+}
+
+/// Whether a single writer was given up, and its node has not been back since. Its container may still run.
+pub(crate) fn is_abandoned_writer(state: &State, task: &Task) -> bool {
+    let node = || state.node(task.node.as_ref()?);
+    let is_still_down = |node: &Node| {
+        node.status.state == NodeState::Down
+            && node.status.since <= task.status.at
+            && node.status.message != HAS_LEFT
+    };
+    task.status.state == TaskState::Orphaned
+        && node().is_some_and(is_still_down)
+        && is_single_writer(state, task)
+}
+
+/// The single writers of a node whose end it has not reported.
+pub(crate) fn possible_writers<'a>(
+    state: &'a State,
+    node: &'a Node,
+) -> impl Iterator<Item = &'a Task> {
+    // A node stops its writers before it says that it leaves.
+    let has_left = node.status.message == HAS_LEFT;
+    state.tasks_on(&node.id).filter(move |task| {
+        (task.is_live() && !has_left && is_single_writer(state, task))
+            || is_abandoned_writer(state, task)
+    })
+}
+
+/// How a user ends the writers of a node that is down. A daemon without managers would restart a stopped container.
+pub(crate) fn fencing_advice(node: &Node) -> String {
+    let removal = format!("`swarmlet node rm --force {}`", node.description.hostname);
+    if node.superseded {
+        return format!(
+            "run `swarmlet leave --force` there, or shut the host down; then run {removal}"
+        );
+    }
+    format!(
+        "start or reconnect swarmlet there, or stop both swarmlet and the container and run {removal}"
+    )
 }
 
 /// A task that has to go, and may still write to shared storage.
@@ -57,7 +101,7 @@ struct Writer<'a> {
 }
 
 fn writer<'a>(state: &'a State, task: &'a Task) -> Option<Writer<'a>> {
-    if !task.is_live() || !task.spec.writes_shared_data() {
+    if !(task.is_live() || is_abandoned_writer(state, task)) || !task.spec.writes_shared_data() {
         return None;
     }
     let node = state.node(task.node.as_ref()?)?;
@@ -85,8 +129,8 @@ impl Writer<'_> {
                 "the earlier task {name} on {host} still writes to {data}: waiting until it has stopped"
             ),
             true => format!(
-                "task {name} may still write to {data} on {host}, which is down but still answers: start swarmlet \
-                 there, or stop the container and run `swarmlet node rm --force {host}`"
+                "task {name} may still write to {data} on {host}, which is down but still answers: {}",
+                fencing_advice(self.node)
             ),
         })
     }

@@ -78,8 +78,8 @@ fn a_writer_keeps_serving_until_its_daemon_is_back() {
     let (mut world, old) = stopped(shared());
     assert_eq!(
         reason(&world).unwrap(),
-        "task db.1 may still write to volume data on n1, which is down but still answers: start swarmlet there, or \
-         stop the container and run `swarmlet node rm --force n1`"
+        "task db.1 may still write to volume data on n1, which is down but still answers: start or reconnect swarmlet there, or \
+         stop both swarmlet and the container and run `swarmlet node rm --force n1`"
     );
     assert_eq!(served(&world), ["10.0.0.1"]);
     world.node_is(1, NodeState::Ready);
