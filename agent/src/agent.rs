@@ -21,7 +21,7 @@ use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::transport::IdentityStore;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::blobs::Blobs;
@@ -44,11 +44,18 @@ use crate::runtime::{Runtime, Scope, plain_files};
 use crate::session::{Farewell, Session, followed_by};
 use crate::store::{Kept, Store, StoreError};
 use crate::task_use;
-use crate::worker::{Worker, WorkerHandle};
+use crate::worker::{StartProgress, StartTaskError, Worker, WorkerHandle};
 
 /// Time limit for leaving the cluster. Users choose the grace periods of their services, which may be longer, but a
 /// forced leave must return in a reasonable time.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(120);
+
+/// The other tasks get at least this long, even if single writers have used up that limit. The command waits for 180 s.
+const LEAVE_REST: Duration = Duration::from_secs(45);
+
+/// How long `task start` waits for the container, and how often it looks. The image is usually on the node.
+const START_DEADLINE: Duration = Duration::from_secs(60);
+const START_POLL: Duration = Duration::from_millis(100);
 
 /// Settings of an agent.
 #[derive(Debug, Clone)]
@@ -85,13 +92,17 @@ impl AgentConfig {
     /// Host name, addresses, ports and resources of the node.
     #[must_use]
     pub fn facts(&self) -> NodeFacts {
+        // The port is only known once the agent is running.
+        self.facts_with(0)
+    }
+
+    fn facts_with(&self, probe_port: u16) -> NodeFacts {
         NodeFacts {
             hostname: self.hostname.clone(),
             advertise: self.advertise,
             task_ports: self.task_ports,
             daemon_ports: self.daemon_ports.clone(),
-            // The port is only known once the agent is running.
-            probe_port: 0,
+            probe_port,
             reserve: self.reserve.clone(),
             generic: self.generic.clone(),
         }
@@ -273,10 +284,7 @@ impl Agent {
             executor,
             carrier,
             identities,
-            facts: NodeFacts {
-                probe_port,
-                ..config.facts()
-            },
+            facts: config.facts_with(probe_port),
             runtime: runtime.clone(),
             network: network.support(),
             store: store.clone(),
@@ -389,6 +397,22 @@ impl Agent {
         self.scope.blobs.hand_over().await
     }
 
+    /// Starts a single writer that waits for a manager, and returns once its container runs. `name` is that of the task or
+    /// of its service.
+    ///
+    /// # Errors
+    /// [`StartTaskError`] if no such task waits, or its container does not run in time.
+    pub async fn start_task(&self, name: &str) -> Result<(), StartTaskError> {
+        let end = Instant::now() + START_DEADLINE;
+        while let StartProgress::Starting(progress) = self.worker.start_task(name).await? {
+            if Instant::now() >= end {
+                return Err(StartTaskError::NotRunning(progress));
+            }
+            tokio::time::sleep(START_POLL).await;
+        }
+        Ok(())
+    }
+
     /// Stops the agent. Its tasks continue to run.
     pub async fn stop(&self) {
         self.stop.cancel();
@@ -407,9 +431,14 @@ impl Agent {
     /// [`AgentError::TasksLeft`] if tasks do not end in time. The agent has stopped then, and its stored data still
     /// exists, so that leaving can be tried again.
     pub async fn leave(&self) -> Result<(), AgentError> {
-        // The managers are told first, so that they send no new connections to these tasks and replace them.
-        self.farewell.say().await;
-        let left = tokio::time::timeout(LEAVE_DEADLINE, self.worker.leave()).await;
+        let end = Instant::now() + LEAVE_DEADLINE;
+        // The managers start the successors as soon as they are told. The other tasks stop after that, so that they get no
+        // new connections.
+        if timeout_at(end, self.worker.stop_writers()).await.is_ok() {
+            self.farewell.say().await;
+        }
+        let end = end.max(Instant::now() + LEAVE_REST);
+        let left = timeout_at(end, self.worker.leave()).await;
         self.stop().await;
         left.map_err(|_| AgentError::TasksLeft)?;
         if let Err(error) = self

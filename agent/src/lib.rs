@@ -50,3 +50,4 @@ pub use diagnosis::Watched;
 pub use routing::{RoutedEndpoint, RoutedListener, RoutedTable, SinkError, SinkReport, TableSink};
 pub use store::published_ports;
 pub use swarmlet_core::endpoints::KernelKey;
+pub use worker::StartTaskError;

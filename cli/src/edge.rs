@@ -187,7 +187,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Command::Task(command) => {
             return one_thread()?
-                .block_on(async { commands::logs::run(command, &target.connect().await?).await });
+                .block_on(async { commands::task::run(command, &target.connect().await?).await });
         }
         Command::Cp(args) => {
             return one_thread()?.block_on(commands::cp::run(args, &target));

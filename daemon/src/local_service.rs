@@ -149,6 +149,19 @@ impl Local for LocalService {
         Ok(Response::new(answer))
     }
 
+    async fn start_task(
+        &self,
+        request: Request<v1::StartTaskRequest>,
+    ) -> Result<Response<v1::StartTaskResponse>, Status> {
+        let phase = self.daemon.views.now();
+        let active = phase
+            .active()
+            .ok_or_else(|| Status::failed_precondition(INACTIVE))?;
+        let started = active.agent.start_task(&request.get_ref().name).await;
+        started.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(v1::StartTaskResponse {}))
+    }
+
     async fn leave(
         &self,
         request: Request<v1::LeaveRequest>,

@@ -62,6 +62,7 @@ pub(crate) fn crowd(count: u32) -> State {
         private_ports: false,
         moving: false,
         interruption: None,
+        may_start_alone: None,
         volume_identities: Default::default(),
         networks: Vec::new(),
         draining: None,

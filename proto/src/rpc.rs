@@ -217,6 +217,7 @@ pub static RPCS: &[Rpc] = &[
     row("Local/Init",                       Nobody,           Admin,  Changes, Daemon),
     row("Local/Join",                       Nobody,           Admin,  Changes, Daemon),
     row("Local/Leave",                      Nobody,           Admin,  Changes, Daemon),
+    row("Local/StartTask",                  Nobody,           Admin,  Changes, Daemon),
     row("LocalBalancer/BalancerStatus",     Nobody,           Viewer, Reads,   Daemon),
     row("LocalBalancer/BalancerRestart",    Nobody,           Admin,  Changes, Daemon),
     // Changes nothing, but the answer contains the key in use.

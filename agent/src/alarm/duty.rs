@@ -37,6 +37,8 @@ pub enum Duty {
     FindManagers,
     /// Renewing the credentials of the IAM roles of tasks.
     Credentials,
+    /// Starting a single writer on shared storage, which may need a manager.
+    StartWriter,
 }
 
 /// A name for programs, the failure with its consequence, and the remedy.
@@ -137,6 +139,12 @@ impl Duty {
                 "aws-credentials",
                 "cannot renew the credentials of a task's IAM role, so the task loses its access to AWS when they expire",
                 "check that the node reaches a manager, and that the managers can assume the role",
+            ],
+            Self::StartWriter => [
+                "start-writer",
+                "waits for a manager before it starts a task that writes to shared storage, because another node may \
+                 have taken it over",
+                "start the managers; or make sure that no other host runs the task, and run `swarmlet task start TASK` here",
             ],
             Self::FindManagers => [
                 "ec2-managers",

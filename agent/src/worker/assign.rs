@@ -27,7 +27,7 @@ impl Worker {
                     entry.unassign();
                 }
             }
-            self.complete = true;
+            (self.complete, self.is_confirmed) = (true, true);
             self.list();
         }
         for id in &assignments.remove {

@@ -17,6 +17,11 @@ impl Worker {
         match command {
             Command::Assign(assignments) => self.assign(assignments),
             Command::Acknowledged(tasks) => self.ports.acknowledge(&tasks),
+            Command::StartTask(name, reply) => {
+                // The caller may have stopped waiting.
+                let _gone = reply.send(self.start_by_order(&name));
+            }
+            Command::StopWriters(done) => self.stop_writers(done),
             Command::Leave(done) => {
                 self.left = true;
                 self.leaving.push(done);

@@ -42,6 +42,7 @@ pub(crate) fn task(id: u128, edit: impl FnOnce(&mut Task)) -> Task {
         node: Some(NodeId::from_random(1)),
         generic_names: Default::default(),
         interruption: None,
+        may_start_alone: None,
         volume_identities: Default::default(),
         spec: TaskSpec {
             containers: vec![container],

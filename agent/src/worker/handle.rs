@@ -7,6 +7,7 @@ use swarmlet_core::model::{Delivered, FileId, Task, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::local_endpoints::LocalEndpoints;
+use super::orders::{StartProgress, StartTaskError};
 use crate::network::OwnTasks;
 
 /// The node's tasks as sent by a manager.
@@ -27,6 +28,11 @@ pub(crate) struct Assignments {
 pub(super) enum Command {
     Assign(Assignments),
     Acknowledged(Arc<BTreeSet<TaskId>>),
+    StartTask(
+        String,
+        oneshot::Sender<Result<StartProgress, StartTaskError>>,
+    ),
+    StopWriters(oneshot::Sender<()>),
     Leave(oneshot::Sender<()>),
 }
 
@@ -106,10 +112,28 @@ impl WorkerHandle {
         self.send(Command::Acknowledged(tasks)).await;
     }
 
+    /// Lets a task start that waits for a manager. Returns at once.
+    pub(crate) async fn start_task(&self, name: &str) -> Result<StartProgress, StartTaskError> {
+        let (reply, progress) = oneshot::channel();
+        self.send(Command::StartTask(name.to_owned(), reply)).await;
+        let ended = || StartTaskError::NotRunning("the agent has stopped".to_owned());
+        progress.await.map_err(|_| ended())?
+    }
+
+    /// Stops and removes the single writers that other nodes could take over. Returns once none is left. The worker takes no
+    /// further tasks.
+    pub(crate) async fn stop_writers(&self) {
+        self.remove_tasks(Command::StopWriters).await;
+    }
+
     /// Stops and removes every task. Returns once none is left.
     pub(crate) async fn leave(&self) {
+        self.remove_tasks(Command::Leave).await;
+    }
+
+    async fn remove_tasks(&self, command: fn(oneshot::Sender<()>) -> Command) {
         let (done, waiting) = oneshot::channel();
-        self.send(Command::Leave(done)).await;
+        self.send(command(done)).await;
         if waiting.await.is_err() {
             tracing::debug!("the worker ended before all tasks were removed");
         }

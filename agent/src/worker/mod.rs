@@ -10,7 +10,8 @@
 //! - *Without managers*, containers and connections continue, because assignments and tables are on disk. The agent
 //!   restarts a task that ends in place (same task, same port), after the pause from
 //!   `core::orchestrator::restart_in_place`. It reports this once a manager is available. It starts nothing itself
-//!   before it has tried every known manager, because these may have moved the node's tasks.
+//!   before it has tried every known manager, because these may have moved the node's tasks. A single writer on
+//!   shared storage may have to wait even then: `core::local_start` decides.
 //! - *Without an engine*, no task changes its status. The node reports an empty engine version, and starts nothing
 //!   until it has listed all containers again. If the engine does not describe one container, only that task and its
 //!   successor wait.
@@ -24,6 +25,7 @@ mod group_step;
 mod handle;
 mod listing;
 mod local_endpoints;
+mod orders;
 mod outbox;
 mod predecessor;
 mod publish;
@@ -44,6 +46,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use swarmlet_core::local_start::ManagerContact;
 use swarmlet_core::model::{ContainerStatus, Task, TaskId, TaskStatus};
 use swarmlet_proto::clock::now;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -53,6 +56,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::handle::{Assignments, WorkerHandle};
 pub(crate) use self::local_endpoints::LocalEndpoints;
+pub(crate) use self::orders::StartProgress;
+pub use self::orders::StartTaskError;
 pub(crate) use self::outbox::Outbox;
 
 use self::handle::Command;
@@ -127,6 +132,10 @@ pub(crate) struct Worker {
     alone_since: Option<Instant>,
     /// Whether a manager has sent the complete set of the node's tasks.
     complete: bool,
+    /// Whether the present session has sent it.
+    is_confirmed: bool,
+    /// Raised while a single writer waits for a manager.
+    held: Alarm,
     /// When to write the tasks to disk.
     save_at: Option<Instant>,
     /// The running write, if any.
@@ -138,6 +147,8 @@ pub(crate) struct Worker {
     left: bool,
     /// Callers that wait until the node has left.
     leaving: Vec<oneshot::Sender<()>>,
+    /// Callers that wait until its single writers have stopped.
+    stopping_writers: Vec<oneshot::Sender<()>>,
 }
 
 /// The worker's reports for the managers.
@@ -207,12 +218,15 @@ impl Worker {
             session,
             alone_since: Some(Instant::now()),
             complete: false,
+            is_confirmed: false,
+            held: Alarm::new(Duty::StartWriter),
             save_at: None,
             saves: JoinSet::new(),
             unsaved: Alarm::new(Duty::Save),
             rebinding: None,
             left: false,
             leaving: Vec::new(),
+            stopping_writers: Vec::new(),
         };
         let told = Told {
             statuses,
@@ -264,6 +278,7 @@ impl Worker {
 
     fn attend_session(&mut self, moment: Instant) {
         let connected = self.session.borrow_and_update().manager.is_some();
+        self.is_confirmed &= connected;
         self.alone_since = match (connected, self.alone_since) {
             (true, _) => None,
             (false, None) => Some(moment),
@@ -275,6 +290,14 @@ impl Worker {
     fn is_alone(&self, moment: Instant) -> bool {
         let is_over = |since| moment.duration_since(since) >= ALONE;
         self.session.borrow().alone && self.alone_since.is_some_and(is_over)
+    }
+
+    fn contact(&self, moment: Instant) -> ManagerContact {
+        ManagerContact {
+            was_confirmed: self.complete,
+            is_confirmed: self.is_confirmed,
+            is_alone: self.is_alone(moment),
+        }
     }
 
     /// Returns when the worker must act without an event.

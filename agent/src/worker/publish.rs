@@ -42,7 +42,9 @@ impl Worker {
         let Some(entry) = self.entries.get(id) else {
             return;
         };
-        if entry.task.is_none() || self.published.get(id) == Some(&entry.status) {
+        // An end would count against the restart policy. The farewell follows, and the managers then move the task.
+        let is_withheld = !self.stopping_writers.is_empty();
+        if is_withheld || entry.task.is_none() || self.published.get(id) == Some(&entry.status) {
             return;
         }
         tracing::debug!(task = %id, state = %entry.status.state, error = ?entry.status.error, "task");

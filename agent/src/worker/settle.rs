@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarmlet_core::local_start::{ObservedRun, StartCause};
 use swarmlet_core::logs::kept::Ending;
 use swarmlet_core::model::{TaskId, TaskState};
 use swarmlet_proto::clock::now;
@@ -14,7 +15,7 @@ use crate::cause::chain;
 use crate::check::Checker;
 use crate::network::listening::Listener;
 use crate::random::random;
-use crate::runtime::{Container, RuntimeError};
+use crate::runtime::RuntimeError;
 
 impl Worker {
     /// Starts the next step of every task that has one, and publishes what has changed.
@@ -43,6 +44,8 @@ impl Worker {
             self.settle_task(id, moment, unclear);
         }
         self.save();
+        self.report_held();
+        self.note_stopped_writers();
         if self.entries.is_empty() && self.listed && self.listing.is_none() {
             for done in self.leaving.drain(..) {
                 // The caller may have stopped waiting.
@@ -53,16 +56,22 @@ impl Worker {
 
     /// Updates everything that depends on a task's status.
     fn note(&mut self, id: &TaskId, moment: Instant) {
-        let alone = self.is_alone(moment);
+        let (contact, has_session) = (self.contact(moment), self.alone_since.is_none());
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
         entry.settle(now());
-        if self.listed && (alone || self.complete) {
-            entry.resume(now());
-        }
-        if alone && self.listed {
-            entry.restart_in_place(now(), moment, random());
+        entry.is_held = false;
+        entry.evidence = entry.evidence.after(if entry.runs() {
+            ObservedRun::Running
+        } else if has_session && entry.status.state.is_terminal() {
+            ObservedRun::EndReported
+        } else {
+            ObservedRun::Stopped
+        });
+        if self.listed {
+            entry.resume(contact, now());
+            entry.restart_in_place(contact, now(), moment, random());
         }
         match entry.to_check(self.scope.advertise) {
             None => drop(self.checkers.remove(id)),
@@ -85,7 +94,7 @@ impl Worker {
             }
         }
         let found = entry.found_ports();
-        if entry.container.as_ref().is_some_and(Container::is_running) {
+        if entry.runs() {
             self.ports.adopt(id, found);
         } else if entry.status.state.is_terminal()
             && entry.is_leaving()
@@ -107,6 +116,7 @@ impl Worker {
 
     /// Starts the task's next step, if there is one, and publishes its status.
     fn settle_task(&mut self, id: &TaskId, moment: Instant, unclear: bool) {
+        let contact = self.contact(moment);
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
@@ -118,6 +128,8 @@ impl Worker {
         }
         let waits = entry.retry_at.is_some_and(|at| at > moment);
         let step = entry.next().filter(|_| self.listed && !waits);
+        let step = step
+            .filter(|step| *step != Step::Start || entry.may_start(StartCause::Prepared, contact));
         match step {
             // Containers that are being inspected may be gone, and the new one could get one of their addresses.
             Some(Step::Start) if unclear => {}

@@ -18,6 +18,7 @@ mod restart;
 
 use std::time::Duration;
 
+use swarmlet_core::local_start::SuccessorEvidence;
 use swarmlet_core::model::{
     ContainerSpec, RestartHistory, Task, TaskId, TaskPort, TaskState, TaskStatus, Timestamp, cut,
 };
@@ -82,6 +83,10 @@ pub(super) struct Entry {
     suspect: bool,
     /// Number of restarts in place.
     pub(super) attempt: u32,
+    /// Whether the agent knows that the task has no successor.
+    pub(super) evidence: SuccessorEvidence,
+    /// Whether the task would start, but waits for a manager because it may have a successor.
+    pub(super) is_held: bool,
     /// The last result of the node's own health check.
     checked: Option<Checked>,
     /// The error of a task that has failed its health check, and ends once its container has stopped.
@@ -115,6 +120,8 @@ impl Entry {
             seen: false,
             suspect: false,
             attempt: 0,
+            evidence: SuccessorEvidence::Missing,
+            is_held: false,
             checked: None,
             ends_with: None,
             history: task.restart,
@@ -154,6 +161,8 @@ impl Entry {
             group: Group::default(),
             suspect: false,
             attempt: 0,
+            evidence: SuccessorEvidence::Missing,
+            is_held: false,
             checked: None,
             ends_with: None,
             history: RestartHistory::default(),

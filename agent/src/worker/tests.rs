@@ -2,6 +2,9 @@
 
 #[path = "adoption_tests.rs"]
 mod adoption;
+#[path = "writer_tests.rs"]
+mod writers;
+
 #[path = "alone_tests.rs"]
 mod alone;
 #[path = "files_tests.rs"]

@@ -17,6 +17,7 @@ pub(crate) fn with_container(id: u128, container: ContainerSpec) -> Task {
         node: Some(NodeId::from_random(1)),
         generic_names: Default::default(),
         interruption: None,
+        may_start_alone: None,
         volume_identities: Default::default(),
         spec: TaskSpec {
             containers: vec![container],

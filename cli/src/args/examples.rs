@@ -91,6 +91,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("stack rollback", "--to 3 shop"),
     ("stack rm", "shop"),
     ("task logs", "--tail 20 x3kq7m2ap9zd"),
+    ("task start", "shop_db.1"),
     ("exec", "-it web.1 sh"),
     ("run", "-it web sh"),
     ("cp", "web:/etc/nginx/nginx.conf ."),

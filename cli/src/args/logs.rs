@@ -10,6 +10,19 @@ use crate::values::{Tail, moment, tail};
 pub(crate) enum TaskCommand {
     /// Show the logs of a task
     Logs(TaskLogsArgs),
+    /// Start a task of this host that waits for a manager
+    ///
+    /// After a boot, a task that is the only writer of shared storage waits for a manager, because another node may have
+    /// taken it over. Make sure that no other host runs it: two writers can destroy the data.
+    Start(TaskStartArgs),
+}
+
+/// `task start`.
+#[derive(Debug, Args)]
+pub(crate) struct TaskStartArgs {
+    /// Name of a task, as `swarmlet doctor` shows it on this host, or of its service
+    #[arg(value_name = "TASK", required = true)]
+    pub(crate) tasks: Vec<String>,
 }
 
 /// `service logs`.

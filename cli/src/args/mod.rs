@@ -62,7 +62,9 @@ pub(crate) use file::{
 pub(crate) use forward::{ForwardArgs, ForwardedPort};
 pub(crate) use image::{BuildFlags, ImageCommand, ImagePushArgs};
 pub(crate) use lb::{LbArgs, LbCommand, LbRestartArgs, LbStatusArgs};
-pub(crate) use logs::{LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs};
+pub(crate) use logs::{
+    LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs, TaskStartArgs,
+};
 pub(crate) use network::{
     NetworkCommand, NetworkCreateArgs, NetworkInspectArgs, NetworkLsArgs, NetworkRmArgs,
 };
@@ -238,7 +240,7 @@ pub(crate) enum Command {
     /// Deploy applications from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
-    /// Show the logs of tasks
+    /// Show the logs of a task, or start one without a manager
     #[command(subcommand)]
     Task(TaskCommand),
     /// Run a command in the container of a running task, on any node

@@ -10,21 +10,21 @@ use swarmlet_core::model::TaskId;
 use swarmlet_proto::v1;
 
 use super::project::name::{self, Prefer};
-use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskCommand, TaskLogsArgs};
+use crate::args::{Format, LogFlags, ServiceLogsArgs, TaskLogsArgs};
 use crate::client::Client;
 use crate::log_stream::{LogStream, SILENCE, copy};
 use crate::output::{LogForm, LogLines, LogStyle, Out};
 
-/// Runs a `task` command.
+/// `task logs`.
 ///
 /// # Errors
 /// An error for the user.
-pub(crate) async fn run(command: TaskCommand, client: &Client) -> Result<ExitCode> {
-    let TaskCommand::Logs(TaskLogsArgs {
+pub(super) async fn task(args: TaskLogsArgs, client: &Client) -> Result<ExitCode> {
+    let TaskLogsArgs {
         flags,
         mut target,
         project,
-    }) = command;
+    } = args;
     name::complete(vec![&mut target], &project, Prefer::Cluster, client).await?;
     let wanted = of(target, v1::LogTarget::Task);
     show(&flags, wanted, client).await

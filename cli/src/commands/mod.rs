@@ -41,6 +41,7 @@ pub(crate) mod run;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod stats;
+pub(crate) mod task;
 mod tasks;
 pub(crate) mod up;
 mod update;

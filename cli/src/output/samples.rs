@@ -119,6 +119,7 @@ pub(crate) fn task(service: &Service, number: u128, slot: u32, state: TaskState)
         node: None,
         generic_names: BTreeMap::new(),
         interruption: None,
+        may_start_alone: None,
         volume_identities: BTreeMap::new(),
         spec: service.spec.task.clone(),
         ports: service.spec.ports.clone(),

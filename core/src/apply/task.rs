@@ -85,6 +85,7 @@ fn made(service: &Service, new: &NewTask, change: Change) -> Task {
         restart: new.restart,
         private_ports: false,
         interruption: None,
+        may_start_alone: None,
         moving: false,
         draining: None,
     }

@@ -73,6 +73,10 @@ pub struct Task {
     /// Why an operation on a volume has cut its work short. Its node stops it, and it then fails with this error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interruption: Option<String>,
+    /// Whether its node may start it without a manager, although it writes to shared storage. It is set only in
+    /// assignments: see [`local_start`](crate::local_start).
+    #[serde(skip)]
+    pub may_start_alone: Option<bool>,
     /// Whether an equal task on another node will replace it. It continues until the replacement runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moving: bool,

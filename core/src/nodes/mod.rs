@@ -9,6 +9,7 @@ pub mod expulsion;
 pub mod hosts;
 pub mod leader;
 pub mod liveness;
+pub mod local_start;
 pub mod notices;
 pub mod recovery;
 pub mod rejoin;

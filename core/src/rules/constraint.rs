@@ -13,7 +13,7 @@ pub(crate) fn all_hold(node: &Node, spec: &TaskSpec) -> bool {
 
 /// As in Docker, texts are compared without regard to case. A missing label counts as an empty text, so that `!=`
 /// holds for it.
-fn holds(constraint: &Constraint, node: &Node) -> bool {
+pub(crate) fn holds(constraint: &Constraint, node: &Node) -> bool {
     if constraint.key == "node.ip" {
         // An invalid address matches no node, with either operator.
         return in_block(node.description.address, &constraint.value)

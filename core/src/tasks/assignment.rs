@@ -7,10 +7,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use crate::local_start;
 use crate::model::{Condition, HealthCheck, HealthTest, Task};
 use crate::state::State;
 
-/// The tasks, in which containers that are meant to end have only a health check that their service sets.
+/// The tasks, in which containers that are meant to end have only a health check that their service sets. Each one
+/// also says whether it [may start alone](Task::may_start_alone).
 #[must_use]
 pub fn for_node<'a>(
     state: &State,
@@ -32,6 +34,9 @@ pub fn for_node<'a>(
         let mut sent = Cow::Borrowed(task);
         if task.desired_of_node() != task.desired {
             sent.to_mut().desired = task.desired_of_node();
+        }
+        if let Some(may) = local_start::may_start_alone(state, task) {
+            sent.to_mut().may_start_alone = Some(may);
         }
         for (index, container) in task.spec.containers.iter().enumerate() {
             let sidecar = container.sidecar.as_ref();

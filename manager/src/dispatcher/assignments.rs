@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarmlet_core::assignment;
 use swarmlet_core::model::{
     ContainerSpec, Delivered, Draining, FileId, NodeId, RestartHistory, Task, TaskId, TaskState,
 };
 use swarmlet_core::state::State;
+use swarmlet_core::{assignment, local_start};
 use swarmlet_proto::convert::pack_tasks;
 use swarmlet_proto::v1;
 
@@ -29,15 +29,17 @@ struct Key {
     restart: RestartHistory,
     draining: Option<Draining>,
     volume_identities: BTreeMap<String, String>,
+    may_start_alone: Option<bool>,
 }
 
 impl Key {
-    fn of(task: &Task) -> Self {
+    fn of(state: &State, task: &Task) -> Self {
         Self {
             desired: task.desired_of_node(),
             restart: task.restart,
             draining: task.draining,
             volume_identities: task.volume_identities.clone(),
+            may_start_alone: local_start::may_start_alone(state, task),
         }
     }
 }
@@ -46,7 +48,7 @@ impl Sent {
     /// Returns all assignments of a node, and starts the differences from there.
     pub(crate) fn complete(&mut self, state: &State, node: &NodeId) -> v1::Assignments {
         self.tasks = assigned(state, node)
-            .map(|task| (task.id.clone(), Key::of(task)))
+            .map(|task| (task.id.clone(), Key::of(state, task)))
             .collect();
         self.files = needed(state, node);
         let (update, specs) = packed(state, assigned(state, node));
@@ -65,7 +67,7 @@ impl Sent {
         let mut changes = Vec::new();
         let mut now = BTreeMap::new();
         for task in assigned(state, node) {
-            let key = Key::of(task);
+            let key = Key::of(state, task);
             if self.tasks.get(&task.id) != Some(&key) {
                 changes.push(Change::Update(task));
             }

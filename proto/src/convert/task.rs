@@ -61,6 +61,7 @@ pub fn without_spec(task: &Task) -> v1::Task {
         moving: task.moving,
         volume_identities: task.volume_identities.clone(),
         interruption: task.interruption.clone(),
+        may_start_alone: task.may_start_alone,
         home_node_id: task.home.as_ref().map(ToString::to_string),
         networks: task.networks.encode(),
     }
@@ -98,6 +99,7 @@ pub fn with_spec(message: v1::Task, spec: Shared<TaskSpec>) -> Result<Task, Malf
         moving: message.moving,
         volume_identities: message.volume_identities,
         interruption: message.interruption,
+        may_start_alone: message.may_start_alone,
         networks: Field::decode("networks", message.networks)?,
     })
 }

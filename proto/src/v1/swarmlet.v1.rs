@@ -4510,6 +4510,9 @@ pub struct Task {
     >,
     #[prost(string, optional, tag = "490")]
     pub interruption: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only in assignments and on the disks of agents, never in the state.
+    #[prost(bool, optional, tag = "630")]
+    pub may_start_alone: ::core::option::Option<bool>,
     #[prost(message, repeated, tag = "400")]
     pub networks: ::prost::alloc::vec::Vec<TaskNetwork>,
 }
@@ -9756,6 +9759,14 @@ pub mod cleanup_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartTaskRequest {
+    /// The name or the identifier of a task of this node, or the name of its service.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartTaskResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InfoRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -10086,6 +10097,31 @@ pub mod local_client {
                 .insert(GrpcMethod::new("swarmlet.v1.Local", "Diagnose"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts a single writer that waits for a manager, and answers once its container runs.
+        pub async fn start_task(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartTaskResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.Local/StartTask",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.Local", "StartTask"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -10126,6 +10162,14 @@ pub mod local_server {
             request: tonic::Request<super::DiagnoseRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DiagnoseResponse>,
+            tonic::Status,
+        >;
+        /// Starts a single writer that waits for a manager, and answers once its container runs.
+        async fn start_task(
+            &self,
+            request: tonic::Request<super::StartTaskRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartTaskResponse>,
             tonic::Status,
         >;
     }
@@ -10407,6 +10451,49 @@ pub mod local_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DiagnoseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.Local/StartTask" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartTaskSvc<T: Local>(pub Arc<T>);
+                    impl<T: Local> tonic::server::UnaryService<super::StartTaskRequest>
+                    for StartTaskSvc<T> {
+                        type Response = super::StartTaskResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartTaskRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Local>::start_task(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartTaskSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -13781,6 +13868,7 @@ pub struct UpdateNodeResponse {
     #[prost(uint64, tag = "1")]
     pub version: u64,
 }
+/// A call ends with ABORTED if the node's single writers take longer to stop than a call may take.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeRequest {
     #[prost(string, tag = "1")]
@@ -13788,7 +13876,7 @@ pub struct RemoveNodeRequest {
     #[prost(bool, tag = "2")]
     pub force: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeResponse {
     #[prost(uint64, tag = "1")]
     pub version: u64,

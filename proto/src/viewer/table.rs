@@ -62,7 +62,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Shown), (4, Message(56))], // JobRuns
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Prose), (8, Shown)], // JobRun
     &[(1, Shown), (2, Message(58)), (3, Message(16))], // ListTasksResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(16)), (8, Message(13)), (9, Shown), (10, Shown), (11, Shown), (12, Message(59)), (13, Message(66)), (14, Message(65)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(64)), (490, Shown)], // Task
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Message(16)), (8, Message(13)), (9, Shown), (10, Shown), (11, Shown), (12, Message(59)), (13, Message(66)), (14, Message(65)), (15, Shown), (20, Shown), (31, Shown), (100, Values(&Shown)), (120, Shown), (400, Message(64)), (490, Shown), (630, Shown)], // Task
     &[(1, Shown), (2, Shown), (3, Prose), (4, Prose), (5, Message(60)), (6, Message(63))], // TaskStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Message(62)), (7, Shown), (300, Message(61)), (400, Shown), (401, Shown)], // ContainerStatus
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown)], // SidecarStatus

@@ -10,10 +10,11 @@
 //!
 //! A task that was stopped by a shutdown of the engine or the machine is restarted in place, once a manager has
 //! confirmed that it still belongs to this node, or if no manager answers. So is a task whose ports are bound to an
-//! address that the host had before.
+//! address that the host had before. `core::local_start` decides about the first two cases.
 
 use std::time::Duration;
 
+use swarmlet_core::local_start::{self, ManagerContact, StartCause, StartDecision};
 use swarmlet_core::model::{Task, TaskState, TaskStatus, Timestamp};
 use swarmlet_core::orchestrator::restart_in_place;
 use tokio::time::Instant;
@@ -33,23 +34,24 @@ pub(super) enum Again {
 }
 
 impl Entry {
-    /// Plans the restart of a task that ended on its own, as its restart policy says. Called only while no manager is
+    /// Plans the restart of a task that ended on its own, as its restart policy says, while no manager is
     /// there to create a new task. `now` and `moment` are the same point in time.
     pub(in crate::worker) fn restart_in_place(
         &mut self,
+        contact: ManagerContact,
         now: Timestamp,
         moment: Instant,
         seed: u64,
     ) {
         let ended = self.status.state.is_terminal() && self.status.state <= TaskState::Rejected;
-        if !ended || self.is_leaving() || self.look || self.step.is_some() {
+        if !ended || !contact.is_alone || self.is_leaving() || self.look || self.step.is_some() {
             return;
         }
         let Some(task) = &self.task else { return };
         match self.again {
             Again::Never => {}
             Again::At(at) if at > moment => {}
-            Again::At(_) => self.begin_again(now),
+            Again::At(_) => self.begin_again_after(StartCause::Exit, contact, now),
             Again::Open => {
                 let ended = Task {
                     status: self.status.clone(),
@@ -69,15 +71,34 @@ impl Entry {
 
     /// Restarts a task that was stopped by a shutdown of the engine or the machine. The task has not ended, so its
     /// restart policy does not apply, and managers do not replace it.
-    pub(in crate::worker) fn resume(&mut self, now: Timestamp) {
+    pub(in crate::worker) fn resume(&mut self, contact: ManagerContact, now: Timestamp) {
         let interrupted = self.container.as_ref().is_some_and(|container| {
             matches!(container.state, ContainerState::Interrupted { .. })
                 && !self.is_former(container)
         });
         let waits = self.look || self.step.is_some();
         if interrupted && !waits && !self.is_leaving() && !self.status.state.is_terminal() {
+            self.begin_again_after(StartCause::Shutdown, contact, now);
+        }
+    }
+
+    fn begin_again_after(&mut self, cause: StartCause, contact: ManagerContact, now: Timestamp) {
+        if self.may_start(cause, contact) {
             self.begin_again(now);
         }
+    }
+
+    /// Whether the container may start now. Also notes whether the task is held.
+    pub(in crate::worker) fn may_start(
+        &mut self,
+        cause: StartCause,
+        contact: ManagerContact,
+    ) -> bool {
+        let task = self.task.as_ref();
+        let decision = task.map(|task| local_start::decide(task, cause, contact, self.evidence));
+        // A node that the managers refuse is about to remove its tasks, and no user may start them.
+        self.is_held = decision == Some(StartDecision::Hold) && contact.is_alone;
+        decision == Some(StartDecision::Start)
     }
 
     /// Returns when the task is restarted in place.

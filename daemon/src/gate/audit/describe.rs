@@ -123,6 +123,7 @@ fn with_object(rpc: &str, message: &[u8]) -> Option<(&'static str, String)> {
         "OneOffs/CreateOneOff" => ("run", read::<v1::CreateOneOffRequest>(message).service),
         "Control/RollbackStack" => ("stack rollback", read::<v1::RollbackStackRequest>(message).stack),
         "Control/RemoveNode" => ("node rm", read::<v1::RemoveNodeRequest>(message).id),
+        "Local/StartTask" => ("task start", read::<v1::StartTaskRequest>(message).name),
         "Control/CreateNetwork" => ("network create", read::<v1::CreateNetworkRequest>(message).spec?.name),
         "Control/RemoveNetwork" => ("network rm", read::<v1::RemoveNetworkRequest>(message).id),
         "Control/RenewCertificate" => ("certificate renew", read::<v1::RenewCertificateRequest>(message).name),

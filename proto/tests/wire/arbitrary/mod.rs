@@ -313,6 +313,7 @@ pub(crate) fn task() -> impl Strategy<Value = Task> {
             second;
         Task {
             interruption: (slot > 1).then(|| slot.to_string()),
+            may_start_alone: None,
             volume_identities: [(service_name.clone(), slot.to_string())].into(),
             id,
             version,
