@@ -58,7 +58,7 @@ pub use data::{
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, expulsion, hosts, leader, liveness,
-    local_start, notices, recovery, rejoin, seats,
+    local_start, node_removal, notices, recovery, rejoin, seats,
 };
 pub use observe::{condition, events, exec, findings, logs, notifications, usage, viewer};
 pub use rollout::{

@@ -27,6 +27,7 @@ pub mod durable;
 pub mod expelled;
 pub mod format;
 pub mod identity;
+pub mod node_removal;
 mod redacted;
 pub mod rpc;
 pub mod server_certificate;

@@ -224,7 +224,10 @@ async fn leave<'a>(hosts: &mut [Leaving<'a>], client: &Client) -> Vec<(&'a SshHo
             return vec![failure];
         }
         let Some(id) = node else { continue };
-        let request = v1::RemoveNodeRequest { id, force: false };
+        let request = v1::RemoveNodeRequest {
+            id,
+            ..Default::default()
+        };
         if let Err(error) = call(client.control().remove_node(request)).await {
             eprintln!(
                 "WARNING: `swarmlet node ls` still shows the node of {}: {error}",

@@ -5,8 +5,9 @@ use std::process::ExitCode;
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 use swarmlet_core::model::{Availability, ManagerInfo, Node, NodeProblem, NodeSpec, Role, Task};
-use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
+use swarmlet_proto::{node_removal, v1};
+use tonic::Response;
 
 use super::change_node::{self, change_node};
 use super::copies::{self, Rest};
@@ -16,9 +17,10 @@ use super::{Failures, check_filters, label_matches, now, passes, role};
 use crate::args::{
     NodeCommand, NodeInspectArgs, NodeLsArgs, NodePsArgs, NodeRmArgs, NodeUpdateArgs,
 };
-use crate::client::{Client, call};
+use crate::client::{Client, ClientError, call};
 use crate::output::{Style, list, node_rows, nodes_json, pretty_node, print};
 use crate::terminal;
+use crate::waiting::Wait;
 
 /// Runs a `node` command.
 ///
@@ -232,20 +234,38 @@ async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
     Ok(())
 }
 
+/// Removes one node, and returns it.
+async fn remove(name: &str, args: &NodeRmArgs, client: &Client) -> Result<Node, ClientError> {
+    let (node, _) = client.node(name).await?;
+    let mut request = v1::RemoveNodeRequest {
+        id: node.id.to_string(),
+        force: args.force,
+        continues: false,
+    };
+    let _wait = Wait::open(format!(
+        "the tasks of {name} that write to shared storage to stop"
+    ));
+    loop {
+        let attempt = async {
+            match client.control().remove_node(request.clone()).await {
+                Err(status) if node_removal::is_pending(&status) => Ok(Response::new(None)),
+                result => result.map(|response| response.map(Some)),
+            }
+        };
+        if let Some(removed) = call(attempt).await? {
+            for warning in removed.warnings {
+                eprintln!("WARNING: {warning}");
+            }
+            return Ok(node);
+        }
+        request.continues = true;
+    }
+}
+
 async fn rm(args: &NodeRmArgs, client: &Client) -> Result<()> {
     let mut failures = Failures::default();
     for name in &args.nodes {
-        let removed = async {
-            let (node, _) = client.node(name).await?;
-            let request = v1::RemoveNodeRequest {
-                id: node.id.to_string(),
-                force: args.force,
-            };
-            call(client.control().remove_node(request))
-                .await
-                .map(|_| node)
-        };
-        match removed.await {
+        match remove(name, args, client).await {
             Ok(node) => {
                 print(&format!("{name}\n"))?;
                 copies::tell_lost(&node, client).await;

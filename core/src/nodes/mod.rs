@@ -10,6 +10,7 @@ pub mod hosts;
 pub mod leader;
 pub mod liveness;
 pub mod local_start;
+pub mod node_removal;
 pub mod notices;
 pub mod recovery;
 pub mod rejoin;

@@ -16,6 +16,7 @@ mod deployments;
 mod files;
 mod images;
 mod networks;
+mod node_removal;
 mod nodes;
 mod plan;
 mod ports;
@@ -168,18 +169,7 @@ impl Control for ControlService {
         request: Request<v1::RemoveNodeRequest>,
     ) -> Answer<v1::RemoveNodeResponse> {
         let request = request.into_inner();
-        let state = self.current().await?;
-        let node = resolve::node(&state, &request.id)?;
-        let how = if request.force {
-            nodes::Removal::Forced
-        } else {
-            nodes::Removal::Asked
-        };
-        nodes::may_remove(node, &self.raft.voters(), how)?;
-        nodes::withdraw(node, &self.raft).await?;
-        let id = node.id.clone();
-        let version = self.propose(Command::RemoveNode { id }).await?.0;
-        Ok(Response::new(v1::RemoveNodeResponse { version }))
+        self.remove_node_in_steps(&request).await.map(Response::new)
     }
 
     async fn create_service(

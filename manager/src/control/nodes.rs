@@ -1,7 +1,4 @@
-//! Rules for changing and removing nodes.
-
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+//! Rules for showing and changing nodes.
 
 use tonic::Status;
 
@@ -13,15 +10,6 @@ use swarmlet_proto::v1;
 use crate::leader::volatile::VolatileState;
 use crate::raft::Raft;
 use crate::status;
-
-/// Whether the user forces the removal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Removal {
-    /// Without `--force`.
-    Asked,
-    /// With `--force`.
-    Forced,
-}
 
 /// Returns nodes with the status of managers. Only the leader knows which managers are reachable.
 pub(super) fn shown(nodes: &[&Node], raft: &Raft, volatile: &VolatileState) -> Vec<v1::NodeView> {
@@ -86,55 +74,6 @@ pub(super) async fn may_become(
         let text = format!("node {} cannot be demoted: {}", node.id, status.message());
         Status::new(status.code(), text)
     })
-}
-
-/// Refuses to remove a node that is still in use.
-pub(super) fn may_remove(
-    node: &Node,
-    voters: &BTreeMap<u64, SocketAddr>,
-    how: Removal,
-) -> Result<(), Status> {
-    if how == Removal::Forced {
-        return Ok(());
-    }
-    let votes = node
-        .manager
-        .as_ref()
-        .is_some_and(|manager| voters.contains_key(&manager.raft_id));
-    if votes {
-        return Err(Status::failed_precondition(format!(
-            "node {} is a cluster manager and is a member of the raft cluster. It must be demoted \
-             to worker before removal: run `swarmlet node demote {}` first",
-            node.id, node.description.hostname
-        )));
-    }
-    if node.status.state != NodeState::Down {
-        return Err(Status::failed_precondition(format!(
-            "node {} is not down and can't be removed: run `swarmlet leave` on its host first, or add \
-             `--force`",
-            node.id
-        )));
-    }
-    Ok(())
-}
-
-/// Removes a node from the voters if it is one.
-pub(super) async fn withdraw(node: &Node, raft: &Raft) -> Result<(), Status> {
-    let Some(manager) = &node.manager else {
-        return Ok(());
-    };
-    let leadership = *raft.watch_leadership().borrow();
-    let leads = leadership
-        .leader
-        .is_some_and(|leader| leader.raft_id == manager.raft_id);
-    if leads {
-        return Err(Status::failed_precondition(format!(
-            "node {} leads the cluster and cannot be removed: run `swarmlet leave` on it",
-            node.id
-        )));
-    }
-    let removed = raft.remove_voter(manager.raft_id).await;
-    removed.map_err(|error| status::of_members(&error))
 }
 
 /// Returns the addresses of all managers, the leader's first.

@@ -8,7 +8,7 @@ use swarmlet_core::state::State;
 
 use crate::access;
 
-use super::{nodes, resolve, services, volumes};
+use super::{node_removal, resolve, services, volumes};
 
 fn node(id: u128, hostname: &str, state: NodeState, raft_id: Option<u64>) -> Node {
     let role = match raft_id {
@@ -63,19 +63,17 @@ fn nodes_are_found_by_id_then_name_then_start_of_the_id() {
 }
 
 #[test]
-fn only_nodes_that_are_gone_are_removed_without_force() {
-    use nodes::Removal::{Asked, Forced};
+fn a_voter_is_removed_only_by_force() {
+    use swarmlet_core::node_removal::RemovalRequest::{Forced, Plain};
     let voters = BTreeMap::from([(1, ([127, 0, 0, 1], 2377).into())]);
     let check = |state, raft_id, how, expected: bool| {
-        let allowed = nodes::may_remove(&node(1, "a", state, raft_id), &voters, how);
+        let allowed = node_removal::check_vote(&node(1, "a", state, raft_id), &voters, how);
         assert_eq!(allowed.is_ok(), expected, "{state} {raft_id:?} {how:?}");
     };
-    check(NodeState::Ready, None, Asked, false);
-    check(NodeState::Unknown, None, Asked, false);
-    check(NodeState::Down, None, Asked, true);
-    check(NodeState::Down, Some(1), Asked, false);
+    check(NodeState::Down, None, Plain, true);
+    check(NodeState::Down, Some(1), Plain, false);
     // It is no longer a voter.
-    check(NodeState::Down, Some(2), Asked, true);
+    check(NodeState::Down, Some(2), Plain, true);
     check(NodeState::Ready, Some(1), Forced, true);
 }
 

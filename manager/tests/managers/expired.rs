@@ -92,6 +92,7 @@ async fn a_worker_that_was_off_for_120_days_renews_by_its_known_key() {
     let request = v1::RemoveNodeRequest {
         id: worker.node.to_string(),
         force: true,
+        continues: false,
     };
     first.control().remove_node(request).await.unwrap();
     until("a removed node is refused", async || {

@@ -249,6 +249,7 @@ async fn a_lost_node_is_replaced_and_a_dead_manager_removed() {
     let request = v1::RemoveNodeRequest {
         id: lost.id(),
         force: false,
+        continues: false,
     };
     first.control().remove_node(request).await.unwrap();
 
@@ -259,6 +260,7 @@ async fn a_lost_node_is_replaced_and_a_dead_manager_removed() {
     let request = v1::RemoveNodeRequest {
         id: id.clone(),
         force: true,
+        continues: false,
     };
     until("the dead manager is removed", async || {
         first.control().remove_node(request.clone()).await.ok()

@@ -104,7 +104,11 @@ async fn a_node_is_removed_only_when_it_is_down_and_its_stream_ends() {
     agent.is_ready(&first).await;
 
     let remove = async |id: String, force: bool| {
-        let request = v1::RemoveNodeRequest { id, force };
+        let request = v1::RemoveNodeRequest {
+            id,
+            force,
+            continues: false,
+        };
         first.control().remove_node(request).await
     };
     let refused = remove("w1".to_owned(), false).await.unwrap_err();
@@ -241,6 +245,7 @@ async fn a_manager_whose_node_was_removed_can_leave() {
     let request = v1::RemoveNodeRequest {
         id: removed.manager.identities().identity().node.to_string(),
         force: true,
+        continues: false,
     };
     first.control().remove_node(request).await.unwrap();
     // It does not know yet, like after a crash during `leave`.

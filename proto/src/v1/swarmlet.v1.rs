@@ -13875,11 +13875,17 @@ pub struct RemoveNodeRequest {
     pub id: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub force: bool,
+    /// The call follows one that has ended in this way, and the user has not been asked again.
+    #[prost(bool, tag = "3")]
+    pub continues: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeResponse {
     #[prost(uint64, tag = "1")]
     pub version: u64,
+    /// One for each single writer that may still run.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateServiceRequest {

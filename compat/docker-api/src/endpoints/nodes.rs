@@ -75,12 +75,17 @@ pub(super) async fn remove(api: &Api, call: Call, id: &str) -> Result {
     let (node, _) = api.node(id).await?;
     // Docker's users can rely on it that `force` never removes a manager.
     let force = call.flag("force") && node.spec.role == Role::Worker;
-    api.control()?
-        .remove_node(v1::RemoveNodeRequest {
-            id: node.id.to_string(),
-            force,
-        })
-        .await?;
+    let mut request = v1::RemoveNodeRequest {
+        id: node.id.to_string(),
+        force,
+        continues: false,
+    };
+    while let Err(status) = api.control()?.remove_node(request.clone()).await {
+        if !swarmlet_proto::node_removal::is_pending(&status) {
+            return Err(status.into());
+        }
+        request.continues = true;
+    }
     Ok(call.warned(()))
 }
 
