@@ -4,6 +4,9 @@ use super::{GATES, is_in_force};
 use crate::model::{PortMode, PortSpec, Service, TaskState};
 use crate::state::State;
 
+/// The schema from which a service that gets a lost port back must be ready for it.
+const LOST_PORTS: u32 = 4;
+
 /// [`Service::former_ports`] for a service that gets these ports. `service` is `None` if it is new.
 pub(crate) fn former_ports(
     state: &State,
@@ -13,13 +16,30 @@ pub(crate) fn former_ports(
     if !is_in_force(state, GATES) {
         return None;
     }
-    if let Some(service) = service.filter(|service| service.spec.ports == ports) {
-        return service.former_ports.clone();
-    }
     let runs = |service: &&Service| {
         let mut tasks = state.tasks_of(&service.id);
         !service.removing && tasks.any(|task| task.status.state == TaskState::Running)
     };
+    // The specification behind a gate still has the ports that a later one has taken.
+    let is_lost = |old: &PortSpec| {
+        let is_rival = |other: &&Service| {
+            let is_settled = other.former_ports.is_none();
+            service.is_some_and(|it| {
+                it.id != other.id
+                    && (!runs(&it) || (is_settled && it.spec_version < other.spec_version))
+            })
+        };
+        let mut taken = state
+            .services()
+            .filter(is_rival)
+            .filter(runs)
+            .flat_map(Service::settled_ports);
+        is_in_force(state, LOST_PORTS) && taken.any(|port| port.conflict(old).is_some())
+    };
+    let is_unchanged = |it: &&Service| it.spec.ports == ports && !it.settled_ports().any(is_lost);
+    if let Some(service) = service.filter(is_unchanged) {
+        return service.former_ports.clone();
+    }
     // A port that becomes private must not stay public, and a port of the host needs its number.
     let is_closed = |old: &PortSpec| {
         let mut same = ports.iter().filter(|new| new.has_number_of(old));
@@ -29,7 +49,10 @@ pub(crate) fn former_ports(
         .filter(runs)
         .into_iter()
         .flat_map(Service::settled_ports);
-    let former: Vec<PortSpec> = former.filter(|old| !is_closed(old)).cloned().collect();
+    let former: Vec<PortSpec> = former
+        .filter(|old| !is_closed(old) && !is_lost(old))
+        .cloned()
+        .collect();
     let has_dropped = former.iter().any(|old| !old.is_among(ports));
     let takes_traffic = |new: &PortSpec| {
         let mut owners = state.services();

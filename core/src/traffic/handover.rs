@@ -35,7 +35,7 @@ pub(crate) fn advance(state: &State, now: Timestamp) -> Vec<Command> {
 }
 
 /// Whether another service gets one of its former ports, and is not ready. No gate covers this if that service had to wait
-/// for the steps of this one.
+/// for the steps or the release of this one.
 pub(crate) fn awaits_heir(state: &State, service: &Service, now: Timestamp) -> bool {
     let is_given = |new: &PortSpec| {
         service
@@ -45,7 +45,18 @@ pub(crate) fn awaits_heir(state: &State, service: &Service, now: Timestamp) -> b
     let mut others = state
         .services()
         .filter(|it| !it.removing && it.id != service.id);
-    others.any(|heir| heir.added_ports().any(is_given) && !is_ready(state, heir, now))
+    others.any(|heir| {
+        held_ports(state, heir).iter().any(is_given)
+            || (heir.added_ports().any(is_given) && !is_ready(state, heir, now))
+    })
+}
+
+/// The ports that a service was to get behind its gate. If the deployment has failed, their owner keeps them until the next.
+fn held_ports<'a>(state: &'a State, service: &Service) -> &'a [PortSpec] {
+    let number = service.gate.as_ref().map(|gate| gate.deployment);
+    let mut deployments = state.deployments().filter(|one| Some(one.number) == number);
+    let spec = deployments.find_map(|one| one.spec_of(&service.spec.name));
+    spec.map_or(&[], |spec| &spec.ports)
 }
 
 fn is_ready(state: &State, service: &Service, now: Timestamp) -> bool {

@@ -1,6 +1,7 @@
 //! Which service has a port while it moves. `../handover.rs` has the design.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 
 use crate::guards;
 use crate::model::{Conflict, PortSpec, Service};
@@ -12,8 +13,18 @@ pub type Served<'a> = (&'a Service, Cow<'a, PortSpec>);
 #[must_use]
 pub fn served<'a>(services: impl Iterator<Item = &'a Service>) -> Vec<Served<'a>> {
     let services = services.filter(|service| !service.removing);
-    let (settled, moving): (Vec<&Service>, Vec<&Service>) =
+    let (settled, mut moving): (Vec<&Service>, Vec<&Service>) =
         services.partition(|service| service.gate.is_none() && service.former_ports.is_none());
+    // Two services behind gates may both have a port in their specifications. The one that has started, and then the later
+    // one, has taken it.
+    moving.sort_by_key(|service| {
+        let has_never_run = service.waiting && service.gate.is_some();
+        (
+            has_never_run,
+            service.former_ports.is_some(),
+            Reverse(service.spec_version),
+        )
+    });
     let mut all: Vec<Served<'_>> = Vec::new();
     for service in settled {
         all.extend(
