@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use swarmlet_core::model::{
     Autoscale, BACKUP_LABEL, Concurrency, Condition, ContainerSpec, Dependency, FailureAction,
-    MissedFires, ModeKind, Node, OneOffCommand, Platform, PortMode, PortSpec, Preference,
-    Promotion, Protocol, RestartCondition, RouteOption, ServiceMode, ServiceSpec, Sidecar,
-    Strategy, UpdateConfig, UpdateOrder, UpdateStrategy,
+    MissedFires, ModeKind, MountKind, Node, OneOffCommand, Platform, PortMode, PortSpec,
+    Preference, Promotion, Protocol, RestartCondition, RouteOption, ServiceMode, ServiceSpec,
+    Sidecar, Strategy, UpdateConfig, UpdateOrder, UpdateStrategy,
 };
 
 use crate::agent::Behaviour;
@@ -112,6 +112,11 @@ pub(crate) fn set(simulation: &mut Simulation, spec: &mut ServiceSpec, option: &
             let mut volume = mounts::volume(name);
             path.clone_into(&mut volume.target);
             spec.task.containers[0].mounts.push(volume);
+        }
+        "shared" => {
+            let mut path = mounts::volume(value);
+            (path.kind, path.target) = (MountKind::Bind, "/shared".to_owned());
+            spec.task.containers[0].mounts.push(path);
         }
         "after" => spec.depends_on.push(dependency(value)),
         "drain" => spec.lb.drain_timeout = Some(seconds(value)),

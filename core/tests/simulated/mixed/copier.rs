@@ -9,12 +9,10 @@ use swarmlet_core::backup_schedule::{self, Due, Settings};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{
     GoodBackup, Location, NodeId, Operation, OperationAction as Action, OperationId,
-    OperationPhase as Phase, ReportedVolume, Timestamp, VolumeList,
+    OperationPhase as Phase, Timestamp,
 };
 use swarmlet_core::operations::loader::{self, Loader};
 use swarmlet_core::operations::{self, Errand, LEASE, Plan};
-use swarmlet_core::state::State;
-use swarmlet_core::volumes;
 
 use crate::simulation::Simulation;
 
@@ -124,16 +122,14 @@ impl Copier {
             steps.extend(action.map(|action| operation.step(action)));
         }
         let errands = operations::errands(state);
-        let mut reports = Vec::new();
-        for (operation, node, errand) in
-            errands.filter(|(_, node, _)| simulation.is_connected(node))
-        {
+        let mut installed = Vec::new();
+        for (operation, node, errand) in errands.filter(|(_, node, _)| can_copy(simulation, node)) {
             let mut step = operation.step(Action::Tidy);
             if errand == Errand::Install {
                 let identity = |name: &String| (name.clone(), operation.id.to_string());
                 step.action = Action::Succeed;
                 step.identities = operation.volumes.iter().map(identity).collect();
-                reports.extend(report_installed(state, node, operation));
+                installed.push((node.clone(), step.identities.clone()));
             }
             steps.push(step);
         }
@@ -141,8 +137,11 @@ impl Copier {
             // A late decision of the leader may have ended the operation.
             drop(simulation.user(Command::StepOperation(step)));
         }
-        for report in reports {
-            drop(simulation.user(report));
+        for (node, identities) in installed {
+            let host = &mut simulation.agents.get_mut(&node).unwrap().host;
+            for (name, identity) in identities {
+                host.put_volume(&name, &identity);
+            }
         }
         self.follow_schedule(simulation, now);
     }
@@ -222,7 +221,7 @@ fn drive(
     now: Timestamp,
 ) -> Option<Action> {
     let peer = operation.target.as_ref().or(operation.source.as_ref())?;
-    let has_copied = |time| simulation.is_connected(peer) && now.since(operation.since) >= time;
+    let has_copied = |time| can_copy(simulation, peer) && now.since(operation.since) >= time;
     let has_loader = simulation
         .state
         .service(&loader::job_id(&operation.id))
@@ -236,18 +235,7 @@ fn drive(
     }
 }
 
-/// `None` for a node that does not report volumes. Only the new hosts of a group do.
-fn report_installed(state: &State, node: &NodeId, operation: &Operation) -> Option<Command> {
-    let mut volumes = state.node_volumes(node)?.volumes.clone();
-    volumes.retain(|it| !operation.volumes.contains(&it.name));
-    volumes.extend(operation.volumes.iter().map(|name| ReportedVolume {
-        name: name.clone(),
-        identity: operation.id.to_string(),
-        ..ReportedVolume::default()
-    }));
-    let list = VolumeList {
-        volumes,
-        ..VolumeList::default()
-    };
-    volumes::report(state, node, &list)
+fn can_copy(simulation: &Simulation, node: &NodeId) -> bool {
+    let host = simulation.host(node);
+    simulation.is_connected(node) && host.is_some_and(|host| !host.is_engine_stopped)
 }

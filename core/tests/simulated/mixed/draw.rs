@@ -40,6 +40,32 @@ const INCIDENTS: [(usize, Incident); 19] = [
     (1, |it| it.say("kill SERVICE")),
 ];
 
+/// The faults of hosts and of the cluster, and what an operator does about them.
+const HOST_INCIDENTS: [(usize, Incident); 12] = [
+    (3, |it| it.for_a_while("power-off", "boot")),
+    (2, Draw::reboot),
+    (3, |it| it.for_a_while("stop-daemon", "start-daemon")),
+    (2, |it| it.briefly("stop-daemon", "start-daemon")),
+    (1, |it| {
+        it.briefly("stop-engine", "start-engine|start-engine-live-restore")
+    }),
+    (2, |it| it.for_a_while("fill-disk", "free-disk")),
+    (2, |it| it.for_a_while("cut-off", "mend")),
+    (2, Draw::cut),
+    (2, |it| {
+        it.for_a_while("node-rm-force|node-rm-force|node-rm|rejoin", "rejoin")
+    }),
+    (2, Draw::recover),
+    (1, |it| it.say("cluster-backup|cluster-restore")),
+    (2, |it| {
+        it.say_one(&[
+            "update|update ledger|db force",
+            "kill|remove ledger",
+            "scale ledger 0|1",
+        ])
+    }),
+];
+
 const FLAWS: [&str; 4] = [
     "web:does=errors|web:does=errors|api:does=errors",
     "web:does=crash=1s|web:step=crash=1s|web:sidecar=crash=1s",
@@ -51,6 +77,7 @@ struct Draw {
     random: Random,
     text: String,
     nodes: u64,
+    managers: u64,
     services: Vec<&'static str>,
     version: u32,
     /// The ends of faults that last.
@@ -58,25 +85,32 @@ struct Draw {
 }
 
 pub(super) fn scenario(mut random: Random) -> String {
-    let (seed, nodes) = (random.below(1_000_000), 2 + random.below(3));
+    let (seed, mut nodes) = (random.below(1_000_000), 2 + random.below(3));
+    // In half of the scenarios, faults of hosts do not take the leader.
+    let managers = [0, 0, 1, 3][random.below(4) as usize];
+    nodes = nodes.max(managers + 2 * random.below(2));
     let mut draw = Draw {
         random,
         text: String::new(),
         nodes,
+        managers,
         services: Vec::new(),
         version: 0,
         repairs: Vec::new(),
     };
     draw.say(&format!(
-        "cluster {nodes} seed={seed} |stop-time=1s|stop-time=4s |network"
+        "cluster {nodes} seed={seed} |stop-time=1s|stop-time=4s |network managers={managers}"
     ));
     draw.files();
     draw.deploy(10);
     draw.say("run 3s|25s|35s|35s");
     let mut incidents: Vec<Incident> = vec![|it| it.deploy(50); 4];
-    for (weight, incident) in INCIDENTS {
-        if draw.chance(55) {
-            incidents.extend(vec![incident; weight]);
+    let (usual, of_hosts) = if managers == 0 { (55, 15) } else { (25, 60) };
+    for (table, percent) in [(&INCIDENTS[..], usual), (&HOST_INCIDENTS[..], of_hosts)] {
+        for &(weight, incident) in table {
+            if draw.chance(percent) {
+                incidents.extend(vec![incident; weight]);
+            }
         }
     }
     for _ in 0..8 + draw.random.below(16) {
@@ -89,7 +123,7 @@ pub(super) fn scenario(mut random: Random) -> String {
             draw.say(&repair);
         }
     }
-    if draw.chance(30) {
+    if managers == 0 && draw.chance(40) {
         draw.add_crowd();
     }
     draw.text
@@ -101,6 +135,12 @@ impl Draw {
             85,
             "db",
             "volume=data:/data |image=db|image=db |port=5432:5432 |backup=data |on=n1",
+        );
+        let percent = if self.managers == 0 { 30 } else { 90 };
+        self.server(
+            percent,
+            "ledger",
+            "shared=/mnt/ledger |image=ledger |port=7000:7000 |||||on=n2|volume=data:/data",
         );
         self.file(35, "migrate", "mode=replicated-job restart=none does=exit=2s|does=exit=9s |after=db:healthy |volume=data:/data");
         let shape = self.pick(&[
@@ -191,6 +231,60 @@ impl Draw {
         let node = self.node();
         self.say(&format!("{fault} {node}"));
         self.repairs.push(format!("{repair} {node}"));
+    }
+
+    fn briefly(&mut self, fault: &str, repair: &str) {
+        let node = self.node();
+        self.say(&format!("{fault} {node}"));
+        self.say("run 1s|5s|12s|20s");
+        self.say(&format!("{repair} {node}"));
+    }
+
+    /// The host may find no leader when it boots.
+    fn reboot(&mut self) {
+        let node = self.node();
+        self.say(&format!("power-off {node}"));
+        self.say("run 1s|5s|12s|20s");
+        self.say(&format!("boot {node}"));
+        self.say("no-leader|run 3s|12s");
+    }
+
+    /// Some hosts cannot connect to one host, and perhaps it cannot connect to them.
+    fn cut(&mut self) {
+        let node = self.node();
+        for other in (1..=self.nodes).map(|number| format!("n{number}")) {
+            for (from, to) in [(&other, &node), (&node, &other)] {
+                if from != to && self.chance(50) {
+                    self.say(&format!("cut {from} {to}"));
+                }
+            }
+        }
+        self.repairs.push(format!("mend {node}"));
+    }
+
+    /// Loses the quorum or all managers, and continues as the manual says. The lost hosts return later.
+    fn recover(&mut self) {
+        self.say_one(&["move data NODE 1s", "cluster-backup"]);
+        self.say("run 9s");
+        let survivor = self.random.below(self.managers + 1);
+        let lost = (1..=self.managers).filter(|number| *number != survivor);
+        let lost: Vec<String> = lost.map(|number| format!("n{number}")).collect();
+        for host in &lost {
+            self.say(&format!("power-off|power-off|stop-daemon|lose {host}"));
+        }
+        self.say("run 3s|20s");
+        match survivor {
+            0 => self.say("restore-on-new-host"),
+            _ => self.say(&format!("force-new-cluster n{survivor}")),
+        }
+        self.say("run 2s|12s");
+        for host in &lost {
+            if self.chance(70) {
+                self.say(&format!("node-rm|node-rm-force {host}"));
+            }
+            self.repairs.push(format!("rejoin {host}"));
+        }
+        self.repairs.push("update db force".to_owned());
     }
 
     fn say_one(&mut self, patterns: &[&str]) {

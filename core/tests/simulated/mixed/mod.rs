@@ -5,12 +5,12 @@
 //!                                      └─▶ faults stop ─▶ everything ends ─▶ a sound deployment succeeds
 //! ```
 //!
-//! The round, `apply` and the functions behind users' commands are real. Agents, balancers and the copying of data are
-//! models.
+//! The round, `apply`, the functions behind users' commands, and what a node decides alone are real. Raft, the steps of
+//! agents, balancers and the copying of data are models.
 //!
 //! | to add | change |
 //! |---|---|
-//! | a feature or a fault | its line in `play/mod.rs`, its chance in `draw.rs`, and its row in `pairs.rs` |
+//! | a feature or a fault | its line in `play/`, its chance in `draw.rs`, and its row in `pairs.rs` |
 //! | an invariant | a `Watch` in `promises/` |
 //!
 //! | variable | effect |
@@ -20,6 +20,7 @@
 
 mod copier;
 mod draw;
+mod found;
 mod pairs;
 mod play;
 mod promises;

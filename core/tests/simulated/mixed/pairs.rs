@@ -14,7 +14,7 @@ use crate::simulation::Simulation;
 
 type IsAtWork = fn(&Simulation) -> bool;
 
-const FEATURES: [(&str, IsAtWork); 14] = [
+const FEATURES: [(&str, IsAtWork); 15] = [
     ("hosts", |it| {
         swarmlet_core::hosts::status(&it.state)
             .is_some_and(|it| matches!(it.phase, HostPhase::Growing | HostPhase::Shrinking))
@@ -59,6 +59,12 @@ const FEATURES: [(&str, IsAtWork); 14] = [
     }),
     ("lost", |it| {
         task(it, |one| one.node.iter().any(|id| !it.is_connected(id)))
+    }),
+    ("outage", |it| {
+        let mut hosts = it.agents.values().map(|agent| &agent.host);
+        hosts.any(|host| {
+            !host.is_off && (host.is_daemon_stopped || host.is_engine_stopped || host.is_disk_full)
+        })
     }),
     ("leader", |it| {
         it.leader_for() < it.elapsed().min(Duration::from_secs(5))

@@ -19,7 +19,7 @@ pub(super) struct Stack {
     last: Vec<String>,
     /// What that deployment asked for, before the cluster normalized it.
     pub(super) asked: Vec<ServiceSpec>,
-    /// The services that the user has updated since.
+    /// The services that the user has updated since the last new image.
     pub(super) updated: BTreeSet<String>,
     /// Whether the user has rolled back a single service since.
     pub(super) has_rolled_back: bool,
@@ -45,7 +45,9 @@ impl Stack {
 
     pub(super) fn deploy(&mut self, simulation: &mut Simulation, words: &[&str]) -> Result<()> {
         self.last = words.iter().map(|&word| word.to_owned()).collect();
-        self.retry(simulation)
+        self.retry(simulation)?;
+        self.updated.clear();
+        Ok(())
     }
 
     pub(super) fn retry(&mut self, simulation: &mut Simulation) -> Result<()> {
@@ -76,7 +78,6 @@ impl Stack {
         let rolls_back = words.iter().any(|word| word == "rollback-on-failure");
         start(simulation, changes, |new| new.rolls_back = rolls_back)?;
         self.asked = asked;
-        self.updated.clear();
         self.has_rolled_back = false;
         Ok(())
     }
@@ -145,6 +146,9 @@ impl Stack {
                     id,
                     spec: Box::new(spec),
                 })?;
+            }
+            ("remove", []) => {
+                simulation.user(Command::RemoveService { id: service.id })?;
             }
             ("kill", []) => {
                 let task = simulation

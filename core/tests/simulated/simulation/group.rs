@@ -11,7 +11,6 @@ use swarmlet_core::model::{
 use swarmlet_core::{notices, volumes};
 
 use super::Simulation;
-use crate::objects;
 
 /// Longer than the shortest progress deadline of the scenarios.
 const BOOT: Duration = Duration::from_secs(25);
@@ -100,8 +99,7 @@ impl Simulation {
             .booting
             .extract_if(.., |_, since| now.since(*since) >= BOOT)
         {
-            let mut node = objects::node(&format!("n{number}"), number, 4, 8 << 30);
-            node.description.relay_port = state.nodes().next().unwrap().description.relay_port;
+            let mut node = self.new_node(number);
             node.lifecycle.instance = Some(format!("n{number}"));
             node.spec
                 .labels

@@ -3,7 +3,11 @@
 
 mod group;
 mod log;
+mod probes;
+mod recovery;
+mod topology;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +16,7 @@ use swarmlet_core::apply::Outcome;
 use swarmlet_core::autoscale::CpuUse;
 use swarmlet_core::clock::Clock;
 use swarmlet_core::command::Command;
+use swarmlet_core::diagnosis::Observation;
 use swarmlet_core::drain::Acks;
 use swarmlet_core::events::Observer;
 use swarmlet_core::model::{
@@ -22,11 +27,12 @@ use swarmlet_core::random::Random;
 use swarmlet_core::release::Counted;
 use swarmlet_core::round::{Heard, Rounds};
 use swarmlet_core::state::State;
-use swarmlet_core::{endpoints, invariants, liveness, rerun};
+use swarmlet_core::{assignment, endpoints, invariants, liveness, rerun};
 
 use crate::agent::{Agent, Behaviour};
 use crate::disturbed::{Disturbance, Kind};
 use crate::objects::cluster;
+pub(crate) use topology::Topology;
 
 /// The default of [`Simulation::tick`].
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -57,6 +63,10 @@ pub(crate) struct Simulation {
     pub(crate) cpu: BTreeMap<TaskId, CpuUse>,
     pub(crate) elections: usize,
     pub(crate) group: Option<group::Group>,
+    /// Without it, scenarios say which agents are connected, and nodes observe and decide nothing.
+    pub(crate) topology: Option<Topology>,
+    /// How often a recovery has replaced the state.
+    pub(crate) recoveries: usize,
     /// The version of the state from which each node has its tasks.
     assigned: BTreeMap<NodeId, Version>,
     /// The first task of each image.
@@ -76,6 +86,7 @@ pub(crate) struct Simulation {
     leader_since: Timestamp,
     heard: BTreeMap<NodeId, Timestamp>,
     left: BTreeSet<NodeId>,
+    observations: BTreeMap<NodeId, (Observation, Timestamp)>,
     acks: Acks,
     rounds: Rounds,
     recent: VecDeque<Command>,
@@ -100,6 +111,8 @@ impl Simulation {
             cpu: BTreeMap::new(),
             elections: 0,
             group: None,
+            topology: None,
+            recoveries: 0,
             assigned: BTreeMap::new(),
             first_runs: BTreeMap::new(),
             random: Random::new(seed),
@@ -113,14 +126,13 @@ impl Simulation {
             leader_since: begin,
             heard: BTreeMap::new(),
             left: BTreeSet::new(),
+            observations: BTreeMap::new(),
             acks: Acks::default(),
             rounds: Rounds::default(),
             recent: VecDeque::new(),
             observer: Observer::new(Arc::default()),
         };
-        simulation
-            .agents
-            .insert(first.id.clone(), Agent::connected());
+        simulation.add_agent(&first);
         simulation
             .user(Command::InitCluster {
                 cluster: Box::new(cluster()),
@@ -141,11 +153,17 @@ impl Simulation {
 
     /// Adds a node with a connected agent.
     pub(crate) fn join(&mut self, node: Node) {
-        self.agents.insert(node.id.clone(), Agent::connected());
+        self.add_agent(&node);
         self.user(Command::AddNode {
             node: Box::new(node),
         })
         .expect("the node is new");
+    }
+
+    fn add_agent(&mut self, node: &Node) {
+        let mut agent = Agent::connected();
+        agent.host.name.clone_from(&node.description.hostname);
+        self.agents.insert(node.id.clone(), agent);
     }
 
     /// Time since the beginning.
@@ -263,6 +281,7 @@ impl Simulation {
         self.elections += 1;
         self.heard.clear();
         self.left.clear();
+        self.observations.clear();
         self.acks = Acks::default();
         self.rounds = Rounds::default();
     }
@@ -323,8 +342,14 @@ impl Simulation {
     /// One tick: agents act and report, then the leader decides until it has nothing to do.
     pub(crate) fn tick(&mut self) {
         self.now = self.now.after(self.tick);
+        self.connect_hosts();
+        if !self.can_write() {
+            // Agents repeat their reports.
+            return drop(self.agents_act());
+        }
         self.group_acts();
-        let reports = self.agents_act();
+        let mut reports = self.agents_act();
+        reports.extend(self.hosts_report());
         self.remember(&reports);
         self.propose(reports);
         for _ in 0..MOST_PASSES {
@@ -371,12 +396,11 @@ impl Simulation {
         let mut reports = Vec::new();
         for (id, agent) in &mut self.agents {
             let member = self.state.node(id).is_some();
-            if agent.connected
-                && member
-                && self.assigned.insert(id.clone(), version) != Some(version)
-            {
-                let tasks = self.state.tasks_on(id).cloned().collect();
-                agent.assign(tasks, self.now);
+            if !agent.connected {
+                self.assigned.remove(id);
+            } else if member && self.assigned.insert(id.clone(), version) != Some(version) {
+                let tasks = assignment::for_node(&self.state, self.state.tasks_on(id));
+                agent.assign(tasks.into_iter().map(Cow::into_owned).collect(), self.now);
             }
             let (behaviours, first_runs) = (&self.behaviours, &self.first_runs);
             agent.step(self.now, |task| behaviour(behaviours, first_runs, task));
@@ -391,7 +415,8 @@ impl Simulation {
             }
             agent.route(&self.table, &self.connections);
             for (task, status) in agent.statuses(self.now) {
-                let known = self.state.task(&task).map(|task| &task.status);
+                let own = |task: &&Task| task.node.as_ref() == Some(id);
+                let known = self.state.task(&task).filter(own).map(|task| &task.status);
                 // A report that brings no news is left out here to keep proposals readable;
                 // `replay` sees to it that repeated ones are harmless.
                 let is_news = |known: &TaskStatus| {
@@ -431,6 +456,10 @@ impl Simulation {
         };
         heard.nodes.ages =
             liveness::ages(&self.state, &ages.chain(left).collect(), heard.leader_for);
+        let observations = self.observations.iter();
+        heard.nodes.observations = observations
+            .map(|(id, (observation, at))| (id.clone(), observation.after(self.now.since(*at))))
+            .collect();
         heard
     }
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{DeploymentState, Promotion, Service, TaskId};
+use swarmlet_core::model::{DeploymentState, Promotion, Service, Task, TaskId, VolumeCopy};
 use swarmlet_core::state::State;
+use swarmlet_core::volumes::{Presence, presence};
 use swarmlet_core::{backup_schedule, invariants};
 
 use super::{Breach, Player, ticks};
@@ -27,32 +28,46 @@ impl Player {
     fn stop_faults(&mut self) {
         self.simulation.disturbance = None;
         self.simulation.cpu.clear();
+        let hosts = self.simulation.agents.values();
+        let hosts: Vec<String> = hosts.map(|agent| agent.host.name.clone()).collect();
+        for host in &hosts {
+            self.say(&format!("return {host}"));
+        }
+        self.say("run 12s");
         if self.simulation.group.is_some() {
             self.say("crowd 1");
         }
-        for node in self
-            .simulation
-            .state
-            .clone()
-            .nodes()
-            .filter(|it| it.noticed().is_none())
-        {
-            self.say(&format!("return {}", node.description.hostname));
-            self.say(&format!("active {}", node.description.hostname));
+        for host in &hosts {
+            let id = self.simulation.node_named(host);
+            match id.and_then(|id| self.simulation.state.node(&id)) {
+                Some(node) if node.noticed().is_some() => true,
+                Some(node) if !node.superseded => self.say(&format!("active {host}")),
+                Some(_) | None => self.say(&format!("rejoin {host}")),
+            };
         }
         let off = backup_schedule::command(&self.simulation.state, None);
         self.simulation.user(off).unwrap();
+        while self
+            .simulation
+            .agents
+            .values()
+            .any(|it| it.leave_phase().is_some())
+        {
+            self.say("run 6s");
+        }
+        // A restored state may have nodes whose hosts are gone, or have joined again.
+        for node in self.simulation.state.clone().nodes() {
+            if self.simulation.host(&node.id).is_none() {
+                let id = node.id.clone();
+                self.simulation.user(Command::RemoveNode { id }).unwrap();
+            }
+        }
         self.say("run 2s");
     }
 
     fn repair(&mut self) -> Result<(), Breach> {
         let state = self.simulation.state.clone();
-        for volume in state.volumes().filter(|it| state.node(&it.node).is_none()) {
-            let name = volume.name.clone();
-            self.simulation
-                .user(Command::RemoveVolume { name })
-                .unwrap();
-        }
+        self.settle_volumes();
         self.stack.unpin();
         if !self.say("deploy app:last") {
             // Its own kind, so that shrinking does not turn another breach into this one.
@@ -89,8 +104,51 @@ impl Player {
         left(&self.simulation.state).map_or(Ok(()), |text| Err(Breach::new(promise, text)))
     }
 
+    /// Chooses a copy of each volume that has lost its data or is in doubt, or gives the volume up. A command that is refused
+    /// is repeated in the next tick.
+    fn settle_volumes(&mut self) {
+        let (mut commands, state) = (Vec::new(), &self.simulation.state);
+        let mut users = Vec::new();
+        for name in ["data", "files"] {
+            let record = state.volume(name);
+            let is_lost = record.is_some_and(|it| {
+                state.node(&it.node).is_none()
+                    || matches!(presence(state, it), Presence::Missing | Presence::Replaced)
+            });
+            let copies = state.copies_of(name).map(|(node, copy)| {
+                Box::new(VolumeCopy {
+                    name: name.to_owned(),
+                    node: node.id.clone(),
+                    identity: copy.identity.clone(),
+                })
+            });
+            match copies.last() {
+                Some(copy) if is_lost || record.is_none() => {
+                    commands.push(Command::UseVolume(copy))
+                }
+                None if is_lost => commands.push(Command::RemoveVolume {
+                    name: name.to_owned(),
+                }),
+                Some(_) | None => continue,
+            }
+            let is_user =
+                |task: &&Task| task.is_healthy() && task.volumes().iter().any(|it| it == name);
+            users.extend(state.tasks().filter(is_user).map(|task| task.id.clone()));
+        }
+        for id in users {
+            self.simulation.fail(&id, "the user has stopped it");
+        }
+        for command in commands {
+            let outcome = self.simulation.user(command);
+            self.promises.note_choice(&self.simulation);
+            self.simulation
+                .trace(format_args!("the user settles a volume: {outcome:?}"));
+        }
+    }
+
     /// Does what only a user can do: confirms manual releases, and ends the commands of `run`.
     fn attend(&mut self) {
+        self.settle_volumes();
         let state = &self.simulation.state;
         let is_offered = |it: &&Service| {
             it.undecided_release().is_some() && it.spec.release.promote() == Promotion::Manual

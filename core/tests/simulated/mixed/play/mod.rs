@@ -1,15 +1,16 @@
 //! Plays a scenario, stops all faults, and waits for everything to end.
 //!
 //! ```text
-//! cluster NODES [seed=N] [stop-time=SECONDSs] [network]    the first line; the nodes are n1, n2, …
+//! cluster NODES [seed=N] [stop-time=SECONDSs] [network] [managers=N]
+//!                                                          the first line; the nodes are n1, n2, …
 //! file SERVICE [OPTION …]                                  edits the Compose file: see options.rs
 //! deploy IMAGE [SERVICE:OPTION …] [rollback-on-failure]    these options last for one deployment
 //! retry · stack-rollback · run SECONDSs · load PERCENT
-//! update SERVICE OPTION · scale SERVICE N · rollback|promote|rebalance|kill SERVICE
+//! update SERVICE OPTION · scale SERVICE N · rollback|promote|rebalance|kill|remove SERVICE
 //! one-off SERVICE BEHAVIOUR|its-program                    `swarmlet run`
 //! backup|restore|restore-dump VOLUME SECONDSs · move VOLUME NODE SECONDSs · backups-every SECONDSs SECONDSs
 //!                                                          the last time is that of the copy
-//! drain|active|lose|power-off|return|destroy NODE          the containers of a lost node keep running
+//! drain|active NODE · the faults and repairs of hosts.rs
 //! crowd N                                                  so many tasks outside the stack need a host each
 //! leader-change · no-leader SECONDSs · next-decision cut|late N
 //! ```
@@ -17,6 +18,7 @@
 //! A line that is refused has no effect, so any part of a scenario is a scenario.
 
 mod ending;
+mod hosts;
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
@@ -26,13 +28,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use swarmlet_core::command::Command;
 use swarmlet_core::model::NodeId;
+use swarmlet_core::node_removal::NodeRemoval;
 use swarmlet_core::operations::{plan_backup, plan_move, plan_restore};
+use swarmlet_core::state::State;
 
 use super::copier::Copier;
 use super::pairs::Met;
 use super::promises::{self, Breach, Promises};
 use super::stack::{self, Stack};
 use super::traffic;
+use crate::agent::Agent;
 use crate::disturbed::{Disturbance, Kind};
 use crate::objects;
 use crate::options::{self, seconds};
@@ -61,6 +66,9 @@ struct Player {
     copier: Copier,
     promises: Promises,
     met: Met,
+    /// The calls of `node rm` that wait, each with the number of its leader's election.
+    removals: Vec<(NodeId, NodeRemoval, usize)>,
+    backup: Option<State>,
 }
 
 pub(super) fn play(scenario: &str, trace: Trace) -> Played {
@@ -72,6 +80,8 @@ pub(super) fn play(scenario: &str, trace: Trace) -> Played {
         copier: Copier::default(),
         promises: Promises::new(),
         met: Met::default(),
+        removals: Vec::new(),
+        backup: None,
     };
     player.simulation.is_traced = trace == Trace::On;
     let panicked = catch(trace, || {
@@ -102,13 +112,28 @@ impl Player {
     }
 
     fn line(&mut self, words: &[&str]) -> Result<()> {
-        let simulation = &mut self.simulation;
         match *words {
             ["file", name, ref options @ ..] => self.stack.edit(name, options),
+            ["run", time] => (0..ticks(seconds(time))).for_each(|_| self.tick()),
+            ["no-leader", time] => {
+                let until = self.simulation.now.after(seconds(time));
+                self.simulation.topology_mut().leaderless_until = until;
+                self.line(&["run", time])?;
+            }
+            _ if self.change_hosts(words)? => self.simulation.check_leader(),
+            _ => self.command(words)?,
+        }
+        Ok(())
+    }
+
+    /// A line that needs the leader.
+    fn command(&mut self, words: &[&str]) -> Result<()> {
+        let simulation = &mut self.simulation;
+        ensure!(simulation.can_write(), "the cluster cannot write");
+        match *words {
             ["deploy", ref words @ ..] => self.stack.deploy(simulation, words)?,
             ["retry"] => self.stack.retry(simulation)?,
             ["stack-rollback"] => stack::roll_back(simulation)?,
-            ["run", time] => (0..ticks(seconds(time))).for_each(|_| self.tick()),
             ["load", percent] => traffic::load(simulation, percent.parse().unwrap()),
             ["backup", volume, time] => {
                 let plan = plan_backup(&simulation.state, volume)?;
@@ -123,7 +148,8 @@ impl Player {
                     .restore_dump(simulation, volume, seconds(time))?
             }
             ["move", volume, node, time] => {
-                self.move_volume(volume, &node_id(node), seconds(time))?
+                let node = node_id(simulation, node)?;
+                self.move_volume(volume, &node, seconds(time))?;
             }
             ["backups-every", interval, time] => {
                 self.copier
@@ -131,12 +157,6 @@ impl Player {
             }
             ["crowd", replicas] => crowd(simulation, replicas)?,
             ["leader-change"] => simulation.change_leader(),
-            ["no-leader", time] => {
-                for _ in 0..ticks(seconds(time)) {
-                    simulation.run_without_leader(TICK);
-                    self.promises.look(simulation, &self.stack);
-                }
-            }
             ["next-decision", how, number] => {
                 let (decision, number) = (simulation.decisions.len() + 1, number.parse().unwrap());
                 let kind = match how {
@@ -145,11 +165,14 @@ impl Player {
                 };
                 simulation.disturbance = Some(Disturbance { decision, kind });
             }
-            [
-                word @ ("drain" | "active" | "lose" | "power-off" | "return" | "destroy"),
-                node,
-            ] => {
-                change_host(simulation, &node_id(node), word)?;
+            ["cluster-backup"] => self.backup = Some(simulation.state.clone()),
+            ["cluster-restore"] => self.restore_cluster()?,
+            [word @ ("drain" | "active"), host] => {
+                let id = node_id(simulation, host)?;
+                change_node(simulation, &id, (word, &[]))?;
+            }
+            [word @ ("node-rm" | "node-rm-force" | "destroy"), host] => {
+                self.remove_node(word, host)?;
             }
             [word, name, ref words @ ..] => self.stack.command(simulation, name, (word, words))?,
             _ => panic!("what is {words:?}?"),
@@ -176,7 +199,11 @@ impl Player {
         self.simulation.tick();
         self.promises.look(&mut self.simulation, &self.stack);
         self.met.look(&self.simulation);
-        self.copier.tick(&mut self.simulation);
+        if self.simulation.can_write() {
+            self.copier.tick(&mut self.simulation);
+            self.simulation.join_again();
+            self.continue_removals();
+        }
     }
 
     fn note(&mut self, breach: Breach) {
@@ -190,6 +217,7 @@ fn cluster(line: &str) -> Simulation {
     let node = |number: u8| {
         let mut node = objects::node(&format!("n{number}"), number, 4, 8 << 30);
         node.description.relay_port = value("network").map_or(0, |_| 2379);
+        node.description.probe_port = 29_999;
         node
     };
     let mut simulation = Simulation::new(
@@ -198,6 +226,7 @@ fn cluster(line: &str) -> Simulation {
     );
     (2..=words[1].parse().unwrap()).for_each(|number| simulation.join(node(number)));
     simulation.tick = TICK;
+    simulation.add_topology(value("managers=").map_or(0, |count| count.parse().unwrap()));
     for agent in simulation.agents.values_mut() {
         agent.stop_time = value("stop-time=").map_or(Duration::ZERO, seconds);
     }
@@ -206,6 +235,15 @@ fn cluster(line: &str) -> Simulation {
 
 /// The first call lets the number of hosts follow the tasks.
 fn crowd(simulation: &mut Simulation, replicas: &str) -> Result<()> {
+    let is_member = |(id, agent): (&NodeId, &Agent)| {
+        agent.leave_phase().is_none() && simulation.state.node(id).is_some()
+    };
+    ensure!(
+        simulation.managers().is_empty()
+            && simulation.agents.iter().all(is_member)
+            && simulation.agents.len() == simulation.state.nodes().count(),
+        "the model of a group has only workers, and none of them joins again"
+    );
     let spec = options::service(
         simulation,
         "crowd",
@@ -221,22 +259,8 @@ fn crowd(simulation: &mut Simulation, replicas: &str) -> Result<()> {
     Ok(())
 }
 
-fn change_host(simulation: &mut Simulation, id: &NodeId, word: &str) -> Result<()> {
-    ensure!(
-        word != "destroy" || simulation.agents.len() > 1,
-        "it is the last node"
-    );
-    let agent = simulation.agents.get_mut(id).context("no such node")?;
-    match word {
-        "power-off" => agent.power_off(simulation.now),
-        "destroy" => drop(change_node(simulation, id, ("forget", &[])).unwrap()),
-        _ => drop(change_node(simulation, id, (word, &[]))?),
-    }
-    Ok(())
-}
-
-fn node_id(name: &str) -> NodeId {
-    NodeId::from_random(name.strip_prefix('n').unwrap().parse().unwrap())
+fn node_id(simulation: &Simulation, host: &str) -> Result<NodeId> {
+    simulation.node_named(host).context("no such host")
 }
 
 fn ticks(time: Duration) -> u128 {

@@ -1,69 +1,47 @@
 //! Promises about volumes, and about what operations and rollbacks leave alone.
 
 use swarmlet_core::model::{
-    Availability, Node, OneOff, OperationKind, OperationPhase, Service, Task, TaskSpec, TaskState,
+    Availability, Node, OperationKind, OperationPhase, Task, TaskSpec, TaskState,
 };
 use swarmlet_core::operations::Refused;
 use swarmlet_core::state::State;
+use swarmlet_core::volumes;
 
 use super::{Breach, Sight, Watch};
 use crate::deployments::STACK;
 
-/// Containers write only where the data is, not while it is copied, and not next to a second instance of their program.
-pub(super) struct OneWriter;
+/// Containers write only where the data is, and not while it is copied.
+pub(super) struct WritesToItsData;
 
-impl Watch for OneWriter {
+impl Watch for WritesToItsData {
     fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
         let state = sight.state;
-        // Nothing can fence a host that no node reaches.
-        let is_given_up = |task: &Task| {
-            state
-                .task(&task.id)
-                .is_none_or(|it| it.status.state == TaskState::Orphaned)
+        // A container that the cluster has given up writes to a copy that no other task gets.
+        let is_known = |task: &Task| {
+            let known = state.task(&task.id);
+            known.is_some_and(|it| it.is_live() && it.node == task.node)
         };
         let containers = sight.simulation.containers();
         let up = containers.filter(|(task, it)| {
-            matches!(it, TaskState::Starting | TaskState::Running) && !is_given_up(task)
+            matches!(it, TaskState::Starting | TaskState::Running) && is_known(task)
         });
-        let writers: Vec<(&Task, String)> = up
-            .flat_map(|(task, _)| task.volumes().into_iter().map(move |name| (task, name)))
-            .collect();
-        for (task, name) in &writers {
-            let is_rival = |(other, its): &&(&Task, String)| {
-                its == name && other.id != task.id && excludes(state, task, other)
-            };
-            let wrong = if state.volume(name).map(|it| &it.node) != task.node.as_ref() {
+        for (task, name) in
+            up.flat_map(|(task, _)| task.volumes().into_iter().map(move |name| (task, name)))
+        {
+            let copy = state.operation_on(&name);
+            let wrong = if state.volume(&name).map(|it| &it.node) != task.node.as_ref() {
                 "on another node than its data".to_owned()
-            } else if let Some(copy) = state
-                .operation_on(name)
-                .filter(|it| it.phase >= OperationPhase::Stopped)
-            {
+            } else if let Some(copy) = copy.filter(|it| it.phase >= OperationPhase::Stopped) {
                 format!("during its {}", copy.kind)
-            } else if let Some((other, _)) = writers.iter().find(is_rival) {
-                format!("together with {}", other.name())
             } else {
                 continue;
             };
             breaches.push(Breach::new(
-                "one writer",
+                "a task writes to the recorded copy",
                 format!("{} writes to volume {name} {wrong}", task.name()),
             ));
         }
     }
-}
-
-/// Services that share a volume, and the versions of a release, write together because the user has asked for it.
-fn excludes(state: &State, task: &Task, other: &Task) -> bool {
-    let is = |task: &Task, kind: &str| {
-        task.spec.containers[0]
-            .labels
-            .get(OneOff::LABEL)
-            .is_some_and(|it| it == kind)
-    };
-    let has_release = |it: &Service| it.spec.release.percent().is_some();
-    let is_same = (&task.service, task.slot) == (&other.service, other.slot);
-    (is_same && !state.service(&task.service).is_some_and(has_release))
-        || (is(task, OneOff::SOLE_RUN) && !is(other, OneOff::RUN))
 }
 
 /// A hold stops all servers of its volumes at once. One that is forgotten keeps the others down.
@@ -199,7 +177,9 @@ pub(in crate::mixed) fn refused_move(
         .services()
         .filter(|it| it.shared_volumes().iter().any(|name| name == volume));
     let is_possible = source.is_ready()
+        && !volumes::is_in_doubt(state, state.volume(volume)?)
         && target.is_ready()
+        && !target.description.engine_version.is_empty()
         && target.spec.availability == Availability::Active
         && !services.any(|service| is_elsewhere(&service.spec.task))
         && pinned.iter().all(|task| has_successor(task));

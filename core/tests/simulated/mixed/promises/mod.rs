@@ -2,10 +2,12 @@
 //! state claims. `swarmlet_core::invariants` has the rules about the state alone.
 
 mod data;
+mod healing;
 mod loader;
 mod order;
 mod routes;
 mod work;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,15 +27,22 @@ const DECIDED_WITHIN: Duration = Duration::from_secs(5);
 /// Looks at the cluster after each tick and each command. It may remember what it has seen.
 trait Watch {
     fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>);
+
+    /// A recovery or a restore has replaced the state. What the watch remembers of states is void.
+    fn rewind(&mut self) {}
 }
 
 fn watches() -> Vec<Box<dyn Watch>> {
     vec![
-        Box::new(data::OneWriter),
+        Box::new(data::WritesToItsData),
         Box::new(data::HoldsStopTasks),
         Box::new(data::SettingsStay),
         Box::new(data::HoldsDoNotCount),
         Box::new(data::DataStays),
+        Box::<healing::LeaderWrites>::default(),
+        Box::<healing::FullDisksAvoided>::default(),
+        Box::<healing::DoubtEnds>::default(),
+        Box::<healing::UpdatesSpareTasks>::default(),
         Box::new(loader::LoaderIsApart),
         Box::<order::StepsFirst>::default(),
         Box::<order::Gate>::default(),
@@ -67,6 +76,7 @@ pub(super) struct Breach {
 
 pub(super) struct Promises {
     pub(super) breaches: Vec<Breach>,
+    pub(super) one_writer: writers::OneWriter,
     watches: Vec<Box<dyn Watch>>,
     before: State,
     containers: BTreeMap<TaskId, TaskState>,
@@ -82,6 +92,7 @@ impl Promises {
     pub(super) fn new() -> Self {
         Self {
             breaches: Vec::new(),
+            one_writer: writers::OneWriter::default(),
             watches: watches(),
             before: State::default(),
             containers: BTreeMap::new(),
@@ -108,6 +119,7 @@ impl Promises {
             changes,
         };
         let mut breaches = Vec::new();
+        self.one_writer.look(&sight, &mut breaches);
         for watch in &mut self.watches {
             watch.look(&sight, &mut breaches);
         }
@@ -117,6 +129,17 @@ impl Promises {
         if self.before.version() != state.version() {
             self.before = state.clone();
         }
+    }
+
+    /// Continues with a state that does not follow from the last one.
+    pub(super) fn rewind(&mut self, simulation: &Simulation) {
+        self.watches.iter_mut().for_each(|watch| watch.rewind());
+        self.before = simulation.state.clone();
+    }
+
+    /// The user has chosen other data for a volume, which no watch needs to explain.
+    pub(super) fn note_choice(&mut self, simulation: &Simulation) {
+        self.before = simulation.state.clone();
     }
 
     pub(super) fn note(&mut self, simulation: &Simulation, mut breach: Breach) {
@@ -135,7 +158,7 @@ impl Promises {
 impl Sight<'_> {
     /// Whether a leader has had the time to act on something that happened then.
     fn is_long_after(&self, at: Timestamp) -> bool {
-        self.now.since(at).min(self.simulation.leader_for()) > DECIDED_WITHIN
+        self.now.since(at).min(self.simulation.writing_for()) > DECIDED_WITHIN
     }
 
     /// The containers that have just reached a state.

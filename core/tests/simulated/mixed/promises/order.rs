@@ -76,6 +76,8 @@ pub(super) struct Gate {
     through: BTreeSet<String>,
     /// Those whose release of these images has begun, and was not promoted.
     on_trial: BTreeSet<String>,
+    /// The versions that have passed their release, in any deployment.
+    promoted: BTreeSet<Version>,
     /// The services that still waited when it failed.
     held: Option<BTreeSet<String>>,
 }
@@ -104,6 +106,10 @@ impl Watch for Gate {
                 breaches.extend(self.check(sight, asked, task));
             }
         }
+    }
+
+    fn rewind(&mut self) {
+        *self = Self::default();
     }
 }
 
@@ -141,9 +147,11 @@ impl Gate {
             let release = service
                 .filter(|it| it.spec.task.containers == spec.task.containers)
                 .and_then(Service::release);
-            if self.through.contains(&spec.name)
-                || release.is_some_and(|it| it.phase == ReleasePhase::Promoted)
-            {
+            let version = (spec.name.clone(), spec.task.containers[0].image.clone());
+            if release.is_some_and(|it| it.phase == ReleasePhase::Promoted) {
+                self.promoted.insert(version.clone());
+            }
+            if self.through.contains(&spec.name) || self.promoted.contains(&version) {
                 self.on_trial.remove(&spec.name);
             } else if release.is_some() {
                 self.on_trial.insert(spec.name.clone());
@@ -165,7 +173,10 @@ impl Gate {
             Some(Breach::new("nothing starts for a failed deployment", text))
         };
         let mut dependencies = asked.depends_on.iter().map(|it| &it.service);
-        if let Some(other) = dependencies.find(|other| !self.through.contains(*other)) {
+        let is_behind = |other: &&String| {
+            !self.through.contains(*other) && !sight.stack.updated.contains(*other)
+        };
+        if let Some(other) = dependencies.find(is_behind) {
             return breach(&format!("{other} has not got its new version"));
         }
         let has_guard = !asked.pre_start.is_empty() || asked.release.percent().is_some();

@@ -1,7 +1,6 @@
 //! Promises about the routing table.
 
 use swarmlet_core::endpoints::{EndpointState, Listener, served};
-use swarmlet_core::model::Task;
 
 use super::{Breach, Sight, Watch};
 
@@ -33,11 +32,33 @@ impl Watch for RoutesWait {
                 .flat_map(|it| &it.ports);
             ports.any(|port| port.options.prefix() == new.options.prefix())
         };
+        // A route that only an unfinished update has added has not been accepted yet.
+        let is_on_trial = |old: &Listener| {
+            let service = sight.before.service(&old.service);
+            let former = service.and_then(|it| it.former_ports.as_ref());
+            former.is_some_and(|ports| {
+                let mut same = ports
+                    .iter()
+                    .filter(|port| port.published == old.listen.port);
+                !same.any(|port| port.options.prefix() == old.options.prefix())
+            })
+        };
+        // An operation may stop a task right after it has got its route.
+        let is_held = |new: &Listener| {
+            let mut tasks = sight.state.tasks_of(&new.service);
+            tasks.any(|task| {
+                task.volumes()
+                    .iter()
+                    .any(|name| sight.state.operation_on(name).is_some())
+            })
+        };
         for path in ["/", "/api"] {
             if let Some((old, new)) = route(&self.before, path).zip(route(now, path))
                 && works(sight, old)
                 && !works(sight, new)
                 && !is_known(new)
+                && !is_held(new)
+                && !is_on_trial(old)
                 && is_asked(new)
                 // A user who rolls back a single service may close its route.
                 && !sight.stack.has_rolled_back
@@ -50,6 +71,10 @@ impl Watch for RoutesWait {
             }
         }
         self.before.clone_from(now);
+    }
+
+    fn rewind(&mut self) {
+        *self = Self::default();
     }
 }
 
@@ -81,11 +106,12 @@ fn route<'a>(listeners: &'a [Listener], path: &str) -> Option<&'a Listener> {
     matching.max_by_key(|it| it.options.prefix().len())
 }
 
-/// An earlier table may list a task that has ended since.
+/// An earlier table may list a task that has ended since, or has begun to drain.
 fn works(sight: &Sight<'_>, listener: &Listener) -> bool {
     listener
         .endpoints
         .iter()
         .filter(|it| it.state == EndpointState::Ready)
-        .any(|it| sight.state.task(&it.task).is_some_and(Task::is_live))
+        .filter_map(|it| sight.state.task(&it.task))
+        .any(|task| task.is_live() && task.is_member())
 }

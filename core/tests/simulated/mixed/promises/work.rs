@@ -67,6 +67,10 @@ impl Watch for DueTimes {
             }
         }
     }
+
+    fn rewind(&mut self) {
+        *self = Self::default();
+    }
 }
 
 /// No work gets a node while an operation waits for work, and a hold interrupts none before the end of that wait.
@@ -147,13 +151,23 @@ impl Watch for WholeWork {
                 (TaskState::Running, TaskState::Shutdown) => {
                     breaches.extend(self.stopped(sight, task))
                 }
-                (_, TaskState::Complete) => self.completed(task, breaches),
+                // The true state of a container that a shutdown has stopped.
+                (TaskState::Ready, TaskState::Complete) => {
+                    let text = format!("{} is complete after a shutdown", task.name());
+                    breaches.push(Breach::new(WHOLE, text));
+                }
+                (_, TaskState::Complete) => self.completed(sight, task, breaches),
                 _ => {}
             }
         }
         if sight.state.version() != sight.before.version() {
             self.check_claims(sight, breaches);
         }
+    }
+
+    fn rewind(&mut self) {
+        self.causes.clear();
+        self.cut.clear();
     }
 }
 
@@ -188,9 +202,13 @@ impl WholeWork {
         is_silent.then_some(breach)
     }
 
-    fn completed(&mut self, task: &Task, breaches: &mut Vec<Breach>) {
+    fn completed(&mut self, sight: &Sight<'_>, task: &Task, breaches: &mut Vec<Breach>) {
         let work = (task.service.clone(), task.spec_version);
-        if self.cut.contains(&work) {
+        // A host that is cut off may finish a task that was given up.
+        let known = sight.state.task(&task.id);
+        if self.cut.contains(&work)
+            && known.is_some_and(|it| it.status.state != TaskState::Orphaned)
+        {
             let breach = Breach::new(
                 WHOLE,
                 format!(

@@ -1,0 +1,121 @@
+//! Scenarios that seeds have found, shrunk. Each one broke a promise.
+
+use super::play::{Trace, play};
+
+/// `lines` are separated by semicolons.
+#[track_caller]
+fn check(lines: &str) {
+    assert_eq!(play(&lines.replace(';', "\n"), Trace::Off).breaches, []);
+}
+
+/// The same with a single writer on shared storage, which runs on the second node.
+#[track_caller]
+fn check_writer(cluster: &str, lines: &str) {
+    check(&format!(
+        "cluster {cluster}; file ledger shared=/mnt/ledger; drain n1; drain n3; deploy app:1; run 5s; active n1; active n3; {lines}"
+    ));
+}
+
+#[test]
+fn a_host_that_boots_without_a_leader_does_not_start_its_replaced_writer() {
+    check_writer(
+        "3 managers=1",
+        "power-off n2; run 14s; stop-daemon n1; boot n2; run 9s",
+    );
+    check_writer(
+        "3 managers=1",
+        "cut n2 n1; run 7s; power-off n2; run 9s; boot n2; run 9s",
+    );
+}
+
+#[test]
+fn a_writer_stops_before_its_node_is_removed_or_leaves() {
+    check_writer("3 stop-time=4s", "node-rm-force n2");
+    check_writer(
+        "3 stop-time=4s",
+        "node-rm-force n2; run 1s; leader-change; node-rm-force n2",
+    );
+    check_writer("3", "stop-daemon n2; node-rm-force n2; run 30s");
+    check_writer("3", "stop-daemon n2; run 14s; node-rm n2; run 9s");
+    check_writer("3 stop-time=4s", "rejoin n2");
+}
+
+#[test]
+fn a_writer_waits_while_its_only_witness_is_absent() {
+    let cut_off = "cut-off n2; run 14s; stop-daemon n3; run 9s";
+    check_writer("3 managers=1", cut_off);
+    check_writer(
+        "3 managers=1",
+        &format!("{cut_off}; leader-change; run 20s"),
+    );
+}
+
+#[test]
+fn a_recovery_waits_for_the_writer_of_a_lost_manager_whose_host_answers() {
+    let lost = "cluster-backup; stop-daemon n2; power-off n3; run 3s";
+    check_writer(
+        "3 managers=3",
+        &format!("{lost}; force-new-cluster n1; run 20s"),
+    );
+    check_writer(
+        "3 managers=3",
+        &format!("{lost}; restore-on-new-host; run 20s"),
+    );
+}
+
+#[test]
+fn a_leader_with_a_full_disk_hands_over() {
+    check("cluster 4 managers=3; file web replicas=4; fill-disk n1; run 15s; deploy app:1");
+}
+
+#[test]
+fn the_old_copy_of_a_host_that_joins_again_causes_no_doubt() {
+    check(
+        "cluster 3 managers=3; file db volume=data:/data; drain n1; drain n3; deploy app:1; run 5s; active n1; \
+         move data n1 1s; run 9s; power-off n2; power-off n3; force-new-cluster n1; run 2s; node-rm n2; rejoin n2; \
+         run 20s; update db force; run 20s",
+    );
+}
+
+#[test]
+fn a_successor_waits_for_an_old_task_whose_hold_is_aborted() {
+    check(
+        "cluster 3; file db volume=data:/data; deploy app:1; run 1s; update db on=n1; move data n1 2s; run 1s; \
+         no-leader 20s",
+    );
+}
+
+#[test]
+fn a_route_stays_until_an_heir_that_waited_for_the_owners_promotion_is_ready() {
+    check(
+        "cluster 4; file web route=/ canary=25%; file api; deploy app:1; file web route=/old; file api route=/",
+    );
+}
+
+#[test]
+fn a_route_does_not_return_to_its_former_owner_while_both_wait_behind_gates() {
+    check(
+        "cluster 4 stop-time=4s; file db; file web after=db:healthy route=/old; file api route=/; deploy app:4; run 3s; \
+         file web route=/; file api route=/api; deploy app:5 web:does=crash=8s",
+    );
+}
+
+#[test]
+fn a_service_gets_a_lost_route_back_only_with_a_ready_task() {
+    for api in ["", "replicas=2 blue-green"] {
+        check(&format!(
+            "cluster 4 seed=47099; file db volume=data:/data on=n1; file web route=/ after=db:healthy; file worker; \
+             file api volume=data:/data {api}; deploy app:1; file web route=/old; file api route=/; deploy app:2; \
+             file web route=/; file api route=/api"
+        ));
+    }
+}
+
+#[test]
+fn a_route_stays_with_its_owner_if_the_deployment_fails_before_its_heirs_turn() {
+    check(
+        "cluster 4 seed=47099; file db volume=data:/data on=n1; file web route=/ after=db:healthy; file worker; \
+         file api replicas=2 blue-green volume=data:/data; deploy app:1; file web route=/old; file api route=/; \
+         deploy app:2; run 3s; file web route=/; file api route=/api; deploy app:4",
+    );
+}
