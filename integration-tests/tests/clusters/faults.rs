@@ -24,6 +24,7 @@ mod one_way;
 mod paused;
 mod probe;
 mod quorum;
+mod receiver;
 mod registry;
 mod siege;
 mod sluggish;

@@ -1,5 +1,7 @@
 //! Data on shared storage never has two writers, and its only writer keeps serving without a daemon.
 
+mod pairs;
+
 use std::time::Duration;
 
 use swarmlet_integration_tests::wait_until;
