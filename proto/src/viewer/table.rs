@@ -118,7 +118,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown), (3, Message(112))], // ListCertificatesResponse
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Prose)], // CertificateView
     &[(1, Shown), (2, Message(114)), (100, Message(116)), (180, Message(120)), (450, Message(120)), (490, Prose)], // ListVolumesResponse
-    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(115))], // Volume
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (100, Shown), (450, Shown), (451, Message(115)), (452, Shown)], // Volume
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Prose)], // LastBackup
     &[(1, Shown), (2, Shown), (3, Message(117)), (4, Shown), (5, Shown), (6, Message(119))], // NodeVolumes
     &[(1, Shown), (2, Shown), (4, Shown), (490, Message(118))], // ReportedVolume
