@@ -1,6 +1,6 @@
 //! Tells the managers, the balancer and the host which tasks run here.
 
-use swarmlet_core::model::TaskId;
+use swarmlet_core::model::{TaskId, TaskState};
 
 use super::task_state::Entry;
 use super::{Worker, outbox};
@@ -49,7 +49,12 @@ impl Worker {
         }
         tracing::debug!(task = %id, state = %entry.status.state, error = ?entry.status.error, "task");
         self.published.insert(id.clone(), entry.status.clone());
-        outbox::publish(&self.outbox, id, &entry.status);
+        let mut status = entry.status.clone();
+        // Only managers give a task up. A restored cluster may have forgotten that, and must learn of the end.
+        if status.state == TaskState::Orphaned {
+            status.state = TaskState::Shutdown;
+        }
+        outbox::publish(&self.outbox, id, &status);
         self.changed();
     }
 }

@@ -575,7 +575,8 @@ async fn a_task_that_managers_gave_up_is_stopped() {
     setup
         .until("stopped", |runtime| runtime.running().is_empty())
         .await;
-    setup.reaches(1, TaskState::Orphaned).await;
+    // Managers accept no other report, and a restored cluster needs it.
+    setup.reaches(1, TaskState::Shutdown).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -85,6 +85,7 @@ impl Container {
                 TaskState::Failed,
                 Some("the container no longer exists".to_owned()),
             ),
+            TaskState::Orphaned => (TaskState::Shutdown, None),
             state if state.is_terminal() => (state, task.status.error.clone()),
             _ => (TaskState::Assigned, None),
         };

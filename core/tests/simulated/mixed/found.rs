@@ -119,3 +119,11 @@ fn a_route_stays_with_its_owner_if_the_deployment_fails_before_its_heirs_turn() 
          deploy app:2; run 3s; file web route=/; file api route=/api; deploy app:4",
     );
 }
+
+#[test]
+fn a_restored_cluster_learns_the_end_of_a_task_that_was_given_up_after_the_backup() {
+    check(
+        "cluster 3 managers=1; file migrate; deploy app:1; cut n2 n1; run 1s; cluster-backup; run 9s; mend n2; run 1s; \
+         stop-daemon n1; restore-on-new-host",
+    );
+}

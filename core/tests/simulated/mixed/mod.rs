@@ -49,7 +49,9 @@ const SLOW_RUNS: u64 = 200;
 const MOST_RUNS: u64 = 500;
 
 /// The further scenarios that it needed last time. They come first, which only saves time. The test prints a new list.
-const NEEDED: &[u64] = &[75, 150, 54, 153, 60];
+const NEEDED: &[u64] = &[
+    54, 60, 41, 44, 62, 71, 80, 86, 100, 106, 133, 154, 217, 256, 343,
+];
 
 #[test]
 fn features_and_faults_meet_and_the_promises_hold() {
