@@ -156,7 +156,8 @@ pub enum AgentError {
     Store(#[from] StoreError),
     /// Some tasks did not end in time.
     #[error(
-        "not all tasks were removed within {} s; the container engine or a task may hang",
+        "not all tasks were removed within {} s; the container engine or a task may hang: stop the containers that \
+         `docker ps` still lists",
         LEAVE_DEADLINE.as_secs()
     )]
     TasksLeft,

@@ -208,7 +208,7 @@ pub(crate) async fn info(args: &InfoArgs, client: &Client) -> Result<()> {
     // The command still succeeds: scripts use it to see whether the daemon runs.
     if info.has_leader == Some(false) && matches!(args.format, Format::Table) {
         eprintln!(
-            "WARNING: this node finds no leader, so it gets no changes; its tasks continue. \
+            "WARNING: this node finds no leader, or the managers refuse it, so it gets no changes. \
              `swarmlet doctor` has the details."
         );
     }
