@@ -122,7 +122,7 @@ impl NodeRemoval {
         let is_unconfirmed = !running.is_empty() && !self.is_vouched_for;
         match node.status.state {
             NodeState::Down if node.host_answers() && is_unconfirmed => {
-                let advice = fencing_advice(node);
+                let advice = fencing_advice(state, node);
                 return Err(RemovalError::HostAnswers {
                     host,
                     writers,

@@ -5,10 +5,11 @@
 
 use crate::command::Command;
 use crate::model::{Node, NodeState};
+use crate::scheduler::has_awaited_writer;
 use crate::state::State;
 
 /// Removes nodes whose machine has joined again since. Managers are left to the user, because they may still be
-/// voters.
+/// voters. So are nodes whose single writer may still run: the new node does not know that container.
 #[must_use]
 pub fn clean_up(state: &State) -> Vec<Command> {
     let silent = state
@@ -16,6 +17,7 @@ pub fn clean_up(state: &State) -> Vec<Command> {
         .filter(|node| node.status.state != NodeState::Ready && node.manager.is_none());
     silent
         .filter(|former| state.nodes().any(|node| has_replaced(node, former)))
+        .filter(|former| !has_awaited_writer(state, former))
         .map(|former| Command::RemoveNode {
             id: former.id.clone(),
         })

@@ -420,7 +420,7 @@ fn closed_ports(state: &State, heard: &Heard, failing: &Failing) -> Option<(u16,
 /// A silent node that every other node reaches is cut off from the managers: the agent that answers the attempts
 /// also sends the heartbeats.
 fn cut_off(state: &State, heard: &Heard, node: &Node) -> Option<ProblemKind> {
-    if node.description.probe_port == 0 || silent::has_lost_address(state, node) {
+    if node.description.probe_port == 0 || silent::heir_of_address(state, node).is_some() {
         return None;
     }
     // The agent of a node that left still answers until its tasks have stopped.

@@ -16,7 +16,8 @@ use std::time::Duration;
 use super::{Failing, Heard, MAX_FAILING, Observation, ProbedPort};
 use crate::liveness::{HAS_LEFT, LEFT, absent_since, is_overdue};
 use crate::model::{Closed, Node, NodeState, ProblemKind, Task, Timestamp};
-use crate::scheduler::possible_writers;
+use crate::rejoin::is_same_machine;
+use crate::scheduler::{has_awaited_writer, possible_writers};
 use crate::state::State;
 
 /// Longer than an upgrade or a reboot of the witness takes.
@@ -56,13 +57,18 @@ pub(super) fn find(
     (is_assumed || tried.iter().any(|one| reaches(one, node))).then_some(ProblemKind::Silent)
 }
 
-/// Whether probes would reach the host of a later node.
-pub(super) fn has_lost_address(state: &State, node: &Node) -> bool {
+/// The later node that has the address of this one. Probes reach its daemon.
+pub(super) fn heir_of_address<'a>(state: &'a State, node: &Node) -> Option<&'a Node> {
     let place = |node: &Node| (node.description.address, node.description.task_ports);
-    let mut later = state
-        .nodes()
-        .filter(|other| other.created_at > node.created_at);
-    node.status.state == NodeState::Down && later.any(|other| place(other) == place(node))
+    let mut nodes = state.nodes();
+    nodes.find(|other| other.created_at > node.created_at && place(other) == place(node))
+}
+
+/// Whether answers come from another machine, or from one that was gone in between.
+fn has_lost_address(state: &State, node: &Node) -> bool {
+    let has_stayed = |heir| is_same_machine(heir, node) && has_awaited_writer(state, node);
+    node.status.state == NodeState::Down
+        && heir_of_address(state, node).is_some_and(|heir| !has_stayed(heir))
 }
 
 fn has_absent_witness(state: &State, heard: &Heard, node: &Node, now: Timestamp) -> bool {

@@ -107,7 +107,7 @@ fn second_writers<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = 
             "task {name} was given up while {at} was unreachable, and that host answers again: {} may have two writers",
             task.shared_data_name()
         );
-        let found = Problem.of("writers", text, &fencing_advice(node));
+        let found = Problem.of("writers", text, &fencing_advice(state, node));
         let since = node.problems.iter().map(|problem| problem.since).min();
         let from = since.map(|since| since.after(DAEMON_BOOTS_WITHIN));
         found.posted(SECOND_WRITER, &format!("{} {name}", at.hostname), from)

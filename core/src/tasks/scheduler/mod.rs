@@ -38,7 +38,8 @@ pub(crate) use other_hosts::{NewHost, fit_elsewhere, lacks_node};
 pub(crate) use relocation::could_take;
 pub(crate) use successor::{fits_in_place_of, has_place, needs_place_of, start_obstacle};
 pub(crate) use writers::{
-    fencing_advice, is_abandoned_writer, is_awaited, is_single_writer, possible_writers,
+    fencing_advice, has_awaited_writer, is_abandoned_writer, is_awaited, is_single_writer,
+    possible_writers,
 };
 
 use std::borrow::Cow;

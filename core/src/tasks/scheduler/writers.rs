@@ -8,6 +8,7 @@
 //! |---|---|
 //! | stops, or its service was removed | waits until the node has reported its end |
 //! | is on a node that is down, and the host answers (`diagnosis/silent.rs`) | waits; the earlier task is not given up, and keeps serving |
+//! | … and the host joins again without having left | waits: the new node does not know the old containers |
 //! | … and the daemon returns | is withdrawn if the earlier task is still wanted |
 //! | … and the host stops answering, or the user removes the node | starts |
 //! | is on a host that no node reaches | starts once the node is down. If the host still reaches the storage, there are two writers: nothing here can fence it. |
@@ -18,6 +19,7 @@ use super::wait;
 use crate::decision::{Decision, Effect};
 use crate::liveness::HAS_LEFT;
 use crate::model::{Node, NodeState, Service, Task, TaskState};
+use crate::rejoin::is_same_machine;
 use crate::rules::sole_writer;
 use crate::state::State;
 
@@ -33,7 +35,7 @@ pub(super) fn admit<'a>(
         false => Vec::new(),
     };
     tasks.retain(|task| {
-        let reason = earlier.iter().find_map(|writer| writer.blocks(task));
+        let reason = earlier.iter().find_map(|writer| writer.blocks(state, task));
         let Some(reason) = reason.or_else(|| sole_writer::obstacle(state, task)) else {
             return true;
         };
@@ -81,8 +83,25 @@ pub(crate) fn possible_writers<'a>(
     })
 }
 
+/// Whether the cluster waits for a single writer on a node that is not ready, or may be about to.
+pub(crate) fn has_awaited_writer(state: &State, node: &Node) -> bool {
+    (node.status.state == NodeState::Unknown || node.host_answers())
+        && possible_writers(state, node).any(Task::is_live)
+}
+
 /// How a user ends the writers of a node that is down. A daemon without managers would restart a stopped container.
-pub(crate) fn fencing_advice(node: &Node) -> String {
+pub(crate) fn fencing_advice(state: &State, node: &Node) -> String {
+    if state
+        .nodes()
+        .any(|other| other.id != node.id && is_same_machine(other, node))
+    {
+        // The host name now means the new node.
+        return format!(
+            "the host has joined again, and does not know its old containers: stop them there (`docker ps`), and run \
+             `swarmlet node rm --force {}`",
+            node.id
+        );
+    }
     let removal = format!("`swarmlet node rm --force {}`", node.description.hostname);
     if node.superseded {
         return format!(
@@ -116,10 +135,15 @@ fn writer<'a>(state: &'a State, task: &'a Task) -> Option<Writer<'a>> {
 
 impl Writer<'_> {
     /// Why a task must wait for this one; `None` if it need not.
-    fn blocks(&self, next: &Task) -> Option<String> {
+    fn blocks(&self, state: &State, next: &Task) -> Option<String> {
         let is_down = self.node.status.state == NodeState::Down;
         // The successor in a slot is placed early, so that its node pulls the image meanwhile.
         if !is_down && (&next.service, next.slot) == (&self.task.service, self.task.slot) {
+            return None;
+        }
+        let service = state.service(&self.task.service)?;
+        let continues = !service.removing && state.tasks_of(&service.id).any(Task::is_member);
+        if is_down && next.service != service.id && continues {
             return None;
         }
         let data = next.data_shared_with(self.task)?;
@@ -130,7 +154,7 @@ impl Writer<'_> {
             ),
             true => format!(
                 "task {name} may still write to {data} on {host}, which is down but still answers: {}",
-                fencing_advice(self.node)
+                fencing_advice(state, self.node)
             ),
         })
     }

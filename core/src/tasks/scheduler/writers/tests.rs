@@ -189,3 +189,33 @@ fn other_data_and_services_that_continue_are_not_waited_for() {
     world.settle();
     assert_eq!(reason(&world), None);
 }
+
+#[test]
+fn a_writer_is_awaited_although_its_host_has_joined_again() {
+    let (mut world, _) = stopped(shared());
+    world.pass(std::time::Duration::from_secs(1));
+    let mut again = Box::new(node(3));
+    again.description = node(1).description;
+    world.ok(Command::AddNode { node: again });
+    world.settle();
+    let advice = format!(
+        "stop them there (`docker ps`), and run `swarmlet node rm --force {}`",
+        node_id(1)
+    );
+    assert!(
+        reason(&world).unwrap().ends_with(&advice),
+        "{:?}",
+        reason(&world)
+    );
+}
+
+#[test]
+fn a_silent_writer_holds_back_no_other_service_that_shares_its_data() {
+    let (mut world, _) = stopped(shared());
+    let mut other = shared();
+    (other.name, other.ports) = ("worker".to_owned(), Vec::new());
+    world.create(2, other);
+    world.settle();
+    let task = world.state.tasks_of(&service_id(2)).next().unwrap();
+    assert_eq!(task.node, Some(node_id(2)));
+}

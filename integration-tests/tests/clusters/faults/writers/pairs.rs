@@ -278,3 +278,31 @@ fn an_absent_witness_still_counts_and_a_host_that_answers_again_is_reported() ->
     cluster.hosts.heal(first, log.manager())?;
     receiver.gets("resolved", "may have two writers")
 }
+
+#[test]
+fn a_host_that_joins_again_without_its_state_does_not_release_the_successor() -> Result<()> {
+    let log = SharedLog::start()?;
+    let (cluster, first) = (&log.cluster, log.home());
+    let former = text(&cluster.nodes(log.manager())?[first.name()], "ID");
+    cluster.kill_daemon(first)?;
+    let state = first.data_directory().display().to_string();
+    first
+        .run("mv", &[&state, &format!("{state}.lost")])?
+        .success()?;
+    cluster.join(first, "worker")?;
+    cluster.wait_for_task(
+        "w",
+        "Pending",
+        &format!("`swarmlet node rm --force {former}`"),
+    )?;
+    thread::sleep(WOULD_START);
+    log.has_turns(1)?;
+    first
+        .docker(&["rm", "--force", &log.turns()?[0]])?
+        .success()?;
+    cluster.swarmlet(&["node", "rm", "--force", &former])?;
+    first
+        .run("rm", &["-r", &format!("{state}.lost")])?
+        .success()?;
+    log.has_turns(2)
+}
