@@ -49,6 +49,16 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether other nodes reach both at the same address and task ports.
+    pub(crate) fn has_address_of(&self, other: &Self) -> bool {
+        let place = |node: &Self| (node.description.address, node.description.task_ports);
+        place(self) == place(other)
+    }
+
+    pub(crate) fn is_same_machine(&self, other: &Self) -> bool {
+        self.has_address_of(other) && self.description.hostname == other.description.hostname
+    }
+
     /// Whether the disk of its state or of its engine is full or nearly full. New tasks may fail there.
     #[must_use]
     pub fn has_full_disk(&self) -> bool {

@@ -35,8 +35,7 @@ fn has_replaced(node: &Node, former: &Node) -> bool {
 /// address one after the other.
 #[must_use]
 pub fn is_same_machine(one: &Node, other: &Node) -> bool {
-    let place = |node: &Node| (node.description.address, node.description.task_ports);
-    place(one) == place(other) && one.description.hostname == other.description.hostname
+    one.is_same_machine(other)
 }
 
 /// Finds a node by host name. If several nodes had the name, it is the only one that is not down.

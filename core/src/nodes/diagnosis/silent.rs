@@ -59,9 +59,8 @@ pub(super) fn find(
 
 /// The later node that has the address of this one. Probes reach its daemon.
 pub(super) fn heir_of_address<'a>(state: &'a State, node: &Node) -> Option<&'a Node> {
-    let place = |node: &Node| (node.description.address, node.description.task_ports);
     let mut nodes = state.nodes();
-    nodes.find(|other| other.created_at > node.created_at && place(other) == place(node))
+    nodes.find(|other| other.created_at > node.created_at && other.has_address_of(node))
 }
 
 /// Whether answers come from another machine, or from one that was gone in between.

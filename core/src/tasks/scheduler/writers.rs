@@ -19,7 +19,6 @@ use super::wait;
 use crate::decision::{Decision, Effect};
 use crate::liveness::HAS_LEFT;
 use crate::model::{Node, NodeState, Service, Task, TaskState};
-use crate::rejoin::is_same_machine;
 use crate::rules::sole_writer;
 use crate::state::State;
 
@@ -93,7 +92,7 @@ pub(crate) fn has_awaited_writer(state: &State, node: &Node) -> bool {
 pub(crate) fn fencing_advice(state: &State, node: &Node) -> String {
     if state
         .nodes()
-        .any(|other| other.id != node.id && is_same_machine(other, node))
+        .any(|other| other.id != node.id && other.is_same_machine(node))
     {
         // The host name now means the new node.
         return format!(

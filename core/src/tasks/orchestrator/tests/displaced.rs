@@ -203,7 +203,13 @@ fn a_lost_node_delays_no_writer() {
     world.settle();
     let is_other = |task: &Task| task.id != old.id;
     let new = world.members().into_iter().find(is_other).unwrap();
-    assert_eq!(new.desired, TaskState::Running);
+    // The node may still return and keep its task.
+    assert_eq!(new.desired, TaskState::Ready);
+    world.report(&new.id, TaskState::Ready);
+    world.settle();
+    let state = |task: &Task| world.state.task(&task.id).unwrap();
+    assert_eq!(state(&old).status.state, TaskState::Orphaned);
+    assert_eq!(state(&new).desired, TaskState::Running);
 }
 
 #[test]

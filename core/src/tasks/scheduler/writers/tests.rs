@@ -98,6 +98,10 @@ fn a_writer_is_replaced_once_its_host_is_gone_or_removed() {
         way(&mut world);
         world.settle();
         assert_eq!(served(&world), [""; 0]);
+        let mut members = world.members().into_iter();
+        let next = members.find(|task| task.node == Some(node_id(2))).unwrap();
+        world.report(&next.id, TaskState::Ready);
+        world.settle();
         world.run_all();
         assert_eq!(served(&world), ["10.0.0.2"]);
     }
