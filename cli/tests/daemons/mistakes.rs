@@ -78,12 +78,13 @@ fn a_deployment_ends_if_a_service_waits_for_one_that_failed() {
     cluster.init(0);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("compose.yaml").display().to_string();
+    // The job still runs when the second deployment begins. One that had failed would run again, as an update.
     let deploy = |duration: &str, args: &[&str]| {
         let file = r#"
 services:
   migrate:
     image: /bin/sh
-    command: ["-c", "exit 3"]
+    command: ["-c", "sleep 4; exit 3"]
     network_mode: host
     restart: "no"
   web:
@@ -171,7 +172,7 @@ fn an_update_of_a_global_service_that_fits_no_node_says_so_and_ends() {
     let nowhere = "--constraint-add=node.labels.zone==x";
     let updated = cluster.run(0, &["service", "update", nowhere, "all"]);
     let reason = "no suitable node (scheduling constraints not satisfied on 1 node)";
-    says(&updated, &format!("service all has no tasks: {reason}"));
+    says(&updated, &format!("service all has no new tasks: {reason}"));
 }
 
 /// Neither update can pause: the first replaces no task, and the second continues after failures.
