@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
 use swarmlet_integration_tests::{Host, Image, wait_until};
 
 use crate::cluster::{Cluster, LATER, at, check_refused, text};
@@ -284,7 +285,9 @@ fn a_host_that_joins_again_without_its_state_does_not_release_the_successor() ->
     let log = SharedLog::start()?;
     let (cluster, first) = (&log.cluster, log.home());
     let former = text(&cluster.nodes(log.manager())?[first.name()], "ID");
+    let balancer = first.balancer()?;
     cluster.kill_daemon(first)?;
+    first.signal(balancer, Signal::KILL)?;
     let state = first.data_directory().display().to_string();
     first
         .run("mv", &[&state, &format!("{state}.lost")])?
