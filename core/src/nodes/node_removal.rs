@@ -75,7 +75,7 @@ pub enum RemovalError {
         "node {host} was not removed, because it is down but still answers, and {writers}: {advice}"
     )]
     HostAnswers {
-        /// Its host name.
+        /// The host name of the node.
         host: String,
         /// What may still write to which data.
         writers: String,
@@ -88,7 +88,7 @@ pub enum RemovalError {
          container, and run `swarmlet node rm --force {host}` again"
     )]
     NotStopped {
-        /// Its host name.
+        /// The host name of the node.
         host: String,
         /// What may still write to which data.
         writers: String,

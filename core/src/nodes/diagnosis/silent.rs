@@ -20,7 +20,7 @@ use crate::rejoin::is_same_machine;
 use crate::scheduler::{has_awaited_writer, possible_writers};
 use crate::state::State;
 
-/// Longer than an upgrade or a reboot of the witness takes.
+/// Longer than an upgrade or a reboot of the witness usually takes.
 const WITNESS_COUNTS_FOR: Duration = Duration::from_secs(300);
 
 /// The problem of a node that is not ready, if it has tasks and its host answers.

@@ -1,4 +1,4 @@
-//! Tells whether a task would start once its predecessor has stopped, so that no task is stopped in vain.
+//! Tells whether a task would start once its predecessor has stopped, so that no task is stopped needlessly.
 //!
 //! The answers come from the filters that place tasks. A new filter therefore protects old tasks, too.
 //!
