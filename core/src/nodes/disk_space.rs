@@ -24,7 +24,8 @@ use crate::state::State;
 /// store's own growth.
 pub const LEADER_FLOOR_BYTES: u64 = 64 << 20;
 
-/// The same limit for entries from a leader. It is lower, so a manager that has just handed over still counts for the quorum.
+/// Space that must stay free on a follower. It is less than on a leader, so a manager that has just handed over
+/// still counts for the quorum.
 pub const FOLLOWER_FLOOR_BYTES: u64 = LEADER_FLOOR_BYTES / 2;
 
 /// How long a manager with a full disk leaves elections to those with room. They need less than a second.
@@ -33,7 +34,7 @@ pub const YIELD_FOR: Duration = Duration::from_secs(3);
 /// A voter, as one manager sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voter {
-    /// Its number in Raft.
+    /// The number of the voter in Raft.
     pub raft_id: u64,
     /// Whether it has answered recently. A manager always reaches itself.
     pub is_reachable: bool,

@@ -64,11 +64,11 @@ impl SuccessorEvidence {
 /// What an agent sees of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObservedRun {
-    /// Its container runs.
+    /// The container of the task runs.
     Running,
     /// It has ended, and there is a session. The managers may replace it at any time.
     EndReported,
-    /// Its container does not run, and no manager has learned of an end.
+    /// The container does not run, and no manager has learned of an end.
     Stopped,
 }
 

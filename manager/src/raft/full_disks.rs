@@ -96,7 +96,7 @@ impl Raft {
         }
     }
 
-    /// Refuses a current read that would wait in vain: it needs an entry of this leader, which too few managers can store.
+    /// Refuses a current read that could not finish: it needs an entry of this leader, which too few managers can store.
     pub(super) fn check_first_entry(&self) -> Result<(), ProposeError> {
         let is_applied = {
             let metrics = self.inner.consensus.metrics();

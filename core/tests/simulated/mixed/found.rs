@@ -8,7 +8,7 @@ fn check(lines: &str) {
     assert_eq!(play(&lines.replace(';', "\n"), Trace::Off).breaches, []);
 }
 
-/// The same with a single writer on shared storage, which runs on the second node.
+/// Plays `lines` on a cluster whose single writer on shared storage runs on the second node.
 #[track_caller]
 fn check_writer(cluster: &str, lines: &str) {
     check(&format!(
