@@ -433,6 +433,17 @@ impl Port {
         self.lock().rotation.is_panicking()
     }
 
+    /// The HTTP requests of each endpoint that has had any, by its id.
+    pub(crate) fn endpoint_requests(&self) -> Vec<(String, crate::status::EndpointRequests)> {
+        let choice = self.lock();
+        let endpoints = choice.tracked.values().map(|tracked| &tracked.endpoint);
+        let used = endpoints.filter_map(|endpoint| {
+            let counts = endpoint.results.read();
+            (counts.requests > 0).then(|| (endpoint.id.clone(), counts))
+        });
+        used.collect()
+    }
+
     /// The endpoints in the order of the table.
     pub(crate) fn endpoints(&self) -> Vec<EndpointStatus> {
         let choice = self.lock();

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub use self::kernel_path::{
     Forwarding, KernelEndpoint, KernelListener, KernelNetwork, KernelPathStatus, KernelTotals, Path,
 };
-pub use self::request::{RecentRequest, RequestQuery, Served};
+pub use self::request::{EndpointRequests, RecentRequest, RequestQuery, Served};
 pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
     settings::InForce,

@@ -178,7 +178,7 @@ impl Published {
             .collect()
     }
 
-    /// Unlike the status, this does not grow with the number of endpoints.
+    /// Unlike the status, this has nothing about idle listeners and endpoints.
     pub(super) fn served(&self) -> impl Iterator<Item = Served> {
         self.listeners.iter().filter_map(|(listener, port)| {
             let mut served = Served::default();
@@ -188,6 +188,7 @@ impl Published {
             }
             (served.connections + served.requests.total() > 0).then(|| Served {
                 service: port.edge().service.clone(),
+                endpoints: port.endpoint_requests(),
                 ..served
             })
         })

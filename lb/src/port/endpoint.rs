@@ -13,6 +13,7 @@ use arc_swap::ArcSwapOption;
 
 use super::{
     affinity::alias,
+    finished::Results,
     persistence::Persistence,
     split::Membership,
     times::Times,
@@ -74,6 +75,7 @@ pub(crate) struct Endpoint {
     /// Only the extension reaches it, so its connects say nothing about the direct way to its host.
     pub(crate) is_private: bool,
     pub(crate) counters: Counters,
+    pub(super) results: Results,
     /// Present while its traffic is compared with that of other endpoints.
     membership: ArcSwapOption<Membership>,
     /// Whether there is a membership. Every request reads this, which costs less than to load the membership.
@@ -107,6 +109,7 @@ impl Endpoint {
             address: listed.address,
             is_private: listed.is_private,
             counters: Counters::default(),
+            results: Results::default(),
             membership: ArcSwapOption::empty(),
             is_member: AtomicBool::new(false),
             unanswered: Unanswered::default(),

@@ -1,8 +1,10 @@
 //! What an endpoint learns about the HTTP requests that were sent to it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::{Endpoint, Visitor};
+use crate::status::EndpointRequests;
 
 /// The result of one HTTP request at one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,10 +21,36 @@ pub(crate) struct Finished {
     pub(crate) visitor: Option<Visitor>,
 }
 
+/// The requests of one endpoint. Each increments one counter, so that no reading has more errors than requests.
+#[derive(Debug, Default)]
+pub(super) struct Results {
+    good: AtomicU64,
+    errors: AtomicU64,
+}
+
+impl Finished {
+    pub(super) fn is_error(self) -> bool {
+        self.has_failed || self.status.is_some_and(|status| status >= 500)
+    }
+}
+
+impl Results {
+    pub(super) fn read(&self) -> EndpointRequests {
+        let errors = self.errors.load(Ordering::Relaxed);
+        let requests = self.good.load(Ordering::Relaxed) + errors;
+        EndpointRequests { requests, errors }
+    }
+}
+
 impl Endpoint {
     /// Called once for each request that was sent, when its response has ended. Failed connects are
     /// not requests: see [`Lease::count_failure`](super::Lease::count_failure).
     pub(crate) fn note_request(&self, finished: Finished) {
+        if finished.is_error() {
+            self.results.errors.fetch_add(1, Ordering::Relaxed);
+        } else if finished.status.is_some() {
+            self.results.good.fetch_add(1, Ordering::Relaxed);
+        }
         self.compare_request(finished);
     }
 }

@@ -246,7 +246,7 @@ impl Endpoint {
         };
         let tally = membership.tally();
         count(&tally.requests);
-        if finished.has_failed || finished.status.is_some_and(|status| status >= 500) {
+        if finished.is_error() {
             count(&tally.errors);
         }
         if finished.latency >= LONG {

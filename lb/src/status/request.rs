@@ -58,4 +58,16 @@ pub struct Served {
     pub unserved: u64,
     /// Its HTTP requests.
     pub requests: RequestCounts,
+    /// The endpoints that have had HTTP requests, by their labels.
+    pub endpoints: Vec<(String, EndpointRequests)>,
+}
+
+/// The HTTP requests that have ended at one endpoint. Those whose client has left before the response are left out.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EndpointRequests {
+    /// Includes the errors.
+    pub requests: u64,
+    /// Requests that got 5xx, a gRPC error, or no valid and complete response.
+    pub errors: u64,
 }
