@@ -29,15 +29,17 @@
 //! The updater stores nothing. It derives seats, waits and deadlines from the tasks, and `apply` counts the
 //! failures in the service. A new leader therefore continues where the last one stopped.
 
+mod ending;
 mod guard;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use self::ending::end;
+pub(crate) use self::ending::fail;
 use self::guard::Guard;
 use super::slot::{self, Slot};
 use super::{fallback, ports};
-use crate::apply::update::rollback_spec;
 use crate::command::Command;
 use crate::model::{
     Bounds, FailureAction, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
@@ -452,22 +454,26 @@ impl Update<'_> {
         {
             let task = status.failed_task.as_ref().map(ToString::to_string);
             let task = task.unwrap_or_default();
-            return Some(self.fail(&format!("failure or early termination of task {task}")));
+            return Some(fail(
+                self.state,
+                self.service,
+                &format!("failure or early termination of task {task}"),
+            ));
         }
         if self.is_complete() {
             return Some(match status.state {
                 UpdateState::RollbackStarted => {
                     let message = with_warning("rollback completed", warning_in(&status.message));
-                    self.end(UpdateState::RollbackCompleted, &message)
+                    end(self.service, UpdateState::RollbackCompleted, &message)
                 }
-                _ => self.end(UpdateState::Completed, "update completed"),
+                _ => end(self.service, UpdateState::Completed, "update completed"),
             });
         }
         let overdue = progress_deadline(self.state, self.service)
             .is_some_and(|deadline| deadline <= self.now);
         overdue.then(|| {
             if let Some((port, _)) = ports::misdirected(self.state, self.service) {
-                return self.fail(&format!("a wrong port: {port}"));
+                return fail(self.state, self.service, &format!("a wrong port: {port}"));
             }
             let seconds = config.progress_deadline().as_secs();
             // The pause may stop this task, and with it the evidence.
@@ -481,46 +487,12 @@ impl Update<'_> {
             let cause = cause.or_else(|| super::nowhere(self.state, self.service));
             let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
             let hosts = crate::hosts::obstacle(self.state, self.service);
-            self.fail(&format!("no progress in {seconds} s{cause}{hosts}"))
+            fail(
+                self.state,
+                self.service,
+                &format!("no progress in {seconds} s{cause}{hosts}"),
+            )
         })
-    }
-
-    fn fail(&self, cause: &str) -> Command {
-        let rolls_back = self
-            .service
-            .update_status
-            .as_ref()
-            .map(|status| status.state)
-            == Some(UpdateState::RollbackStarted);
-        if rolls_back {
-            let message = format!("rollback paused due to {cause}");
-            return self.end(UpdateState::RollbackPaused, &message);
-        }
-        let mut message = format!("update paused due to {cause}");
-        if self.config.failure_action() == FailureAction::Rollback {
-            match rollback_spec(self.state, self.service) {
-                Ok(_) => {
-                    return Command::RollbackService {
-                        id: self.service.id.clone(),
-                        expected: self.service.version,
-                        message: format!("update rolled back due to {cause}"),
-                    };
-                }
-                Err(refusal) => {
-                    message = format!("{message}; it cannot be rolled back: {refusal}");
-                }
-            }
-        }
-        self.end(UpdateState::Paused, &message)
-    }
-
-    fn end(&self, state: UpdateState, message: &str) -> Command {
-        Command::SetUpdateStatus {
-            id: self.service.id.clone(),
-            expected: self.service.version,
-            state,
-            message: message.to_owned(),
-        }
     }
 
     /// Whether every slot has run the new version for long enough, and no task of the old version is left.
