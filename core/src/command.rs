@@ -324,6 +324,13 @@ pub enum Command {
     },
     /// Records the counts of a canary or of a blue-green update, or begins its next phase.
     StepRelease(Box<crate::model::ReleaseStep>),
+    /// Records what the answers of its tasks say about a service.
+    NoteFailedRequests {
+        /// The service.
+        id: ServiceId,
+        /// It replaces the earlier record.
+        found: Box<crate::model::FailedRequests>,
+    },
     /// Ends the wait of a service whose dependencies are ready.
     EndWait {
         /// The service.

@@ -32,6 +32,7 @@ pub(crate) fn crowd(count: u32) -> State {
         gate: None,
         former_ports: None,
         prefers_start_first: false,
+        failed_requests: swarmlet_core::model::FailedRequests::default(),
         scaling: None,
         runs: Default::default(),
         removing: false,

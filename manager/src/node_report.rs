@@ -11,8 +11,8 @@ use std::time::Instant;
 use prost::Message;
 use swarmlet_core::diagnosis::{MAX_FAILING, Observation};
 use swarmlet_core::model::{
-    ContainerStatus, NodeDescription, NodeId, PortProblem, Served, Sidecar, TaskId, TaskStatus,
-    Timestamp, VolumeList, cut,
+    ContainerStatus, NodeDescription, NodeId, PortProblem, RequestTotals, Served, Sidecar, TaskId,
+    TaskStatus, Timestamp, VolumeList, cut,
 };
 use swarmlet_core::release::Counted;
 use swarmlet_core::state::State;
@@ -55,6 +55,8 @@ pub(crate) struct NodeReport {
     pub(crate) host: Option<v1::HostUse>,
     /// What the tasks of autoscaled services use.
     pub(crate) cpu: Option<v1::CpuReport>,
+    /// The new HTTP requests of tasks. Unlike the other parts, later reports add to them.
+    pub(crate) requests: BTreeMap<TaskId, RequestTotals>,
 }
 
 /// An agent process.
@@ -130,6 +132,9 @@ impl NodeReport {
         if later.cpu.is_some() {
             self.cpu = later.cpu;
         }
+        for (task, totals) in later.requests {
+            self.requests.entry(task).or_default().add(totals);
+        }
         if later.host.is_some() {
             self.host = later.host;
         }
@@ -175,6 +180,18 @@ pub(crate) fn cpu(state: &State, node: &NodeId, mut report: v1::CpuReport) -> v1
     let mut wanted: BTreeSet<_> = parts.map(|id| id.to_string()).collect();
     report.tasks.retain(|one| wanted.remove(&one.task_id));
     report
+}
+
+/// Decodes the requests of the tasks that the state has.
+pub(crate) fn requests(
+    state: &State,
+    tasks: Vec<v1::TaskRequests>,
+) -> BTreeMap<TaskId, RequestTotals> {
+    let known = tasks.into_iter().filter_map(|reported| {
+        let task = state.task(&TaskId::parse(&reported.task_id).ok()?)?;
+        Some((task.id.clone(), reported.totals?.try_into().ok()?))
+    });
+    known.collect()
 }
 
 /// Decodes a node's description.
@@ -313,6 +330,12 @@ pub(crate) fn encode(batch: &Batch, now: Timestamp) -> v1::ReportRequest {
             speaker: report.speaker.map(Into::into),
             host: report.host,
             cpu: report.cpu.clone(),
+            requests: (report.requests.iter())
+                .map(|(task, totals)| v1::TaskRequests {
+                    task_id: task.to_string(),
+                    totals: Some(totals.into()),
+                })
+                .collect(),
         }
     });
     v1::ReportRequest {
@@ -362,6 +385,7 @@ pub(crate) fn decode(
         report.volumes = list.and_then(|read| volumes(reader, read));
         report.host = encoded.host;
         report.cpu = encoded.cpu;
+        report.requests = requests(state, encoded.requests);
         // The sender measured against its own clock.
         report.clock_ahead_ms = encoded
             .clock_ahead_ms

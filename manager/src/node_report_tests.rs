@@ -115,6 +115,7 @@ fn a_batch_survives_the_way_to_another_manager() {
             traffic: Default::default(),
             tasks: vec![v1::TaskCpu::default()],
         }),
+        requests: BTreeMap::new(),
         description: None,
         statuses: BTreeMap::from([
             (

@@ -15,6 +15,7 @@ mod edit;
 mod endpoints;
 mod engine;
 mod event;
+mod failed_requests;
 mod field;
 mod file;
 pub mod format_1;

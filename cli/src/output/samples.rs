@@ -102,6 +102,7 @@ pub(crate) fn service(number: u128, name: &str, replicas: u32) -> Service {
         gate: None,
         former_ports: None,
         prefers_start_first: false,
+        failed_requests: swarmlet_core::model::FailedRequests::default(),
         scaling: None,
         runs: Default::default(),
         removing: false,

@@ -27,10 +27,17 @@ pub(super) fn lines(config: &UpdateConfig, order: &'static str) -> Vec<(&'static
     .collect()
 }
 
-/// The settings of a canary or of blue-green; nothing for a plain rolling update.
+/// The settings of a canary or of blue-green. A plain rolling update has lines only if its check of answers was changed.
 pub(super) fn release_lines(config: &ReleaseConfig) -> Vec<(&'static str, String)> {
     let strategy = match config.percent() {
-        None => return Vec::new(),
+        None if config.fail_on_5xx.is_none() && config.warm_up.is_none() => return Vec::new(),
+        None => {
+            return vec![
+                ("ReleaseConfig:", String::new()),
+                (" Fail on 5xx:", config.fail_on_5xx().to_string()),
+                (" Warm-up:", shown_duration(config.warm_up())),
+            ];
+        }
         Some(Release::ALL) => (" Strategy:", config.strategy().to_string()),
         Some(percent) => (" Canary:", format!("{percent}%")),
     };

@@ -193,6 +193,9 @@ fn one(state: &mut State, change: Change, command: &Command) -> Outcome {
             state: reached,
             message,
         } => update::end(state, change, id, *expected, *reached, message),
+        Command::NoteFailedRequests { id, found } => {
+            service::note_failed_requests(state, id, found)
+        }
         Command::StepRelease(step) => release::step(state, change, step),
         Command::OpenGate { id, deployment } => gate::open(state, change, id, deployment),
         Command::HandOver { id, expected } => gate::hand_over(state, change, id, *expected),

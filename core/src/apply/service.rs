@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::{Change, Outcome, Rejection, file, job_run, network};
 use crate::changed::Changed;
 use crate::model::{
-    Conflict, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId, ServiceMode, ServiceSpec,
-    Version,
+    Conflict, FailedRequests, PortMode, PortSpec, Protocol, Scaling, Service, ServiceId,
+    ServiceMode, ServiceSpec, Version,
 };
 use crate::rules;
 use crate::state::State;
@@ -45,6 +45,7 @@ pub(super) fn create(
     let service = Service {
         gate: None,
         former_ports: rules::handover::former_ports(state, None, &spec.ports),
+        failed_requests: FailedRequests::default(),
         prefers_start_first: spec.suits_start_first() && rules::is_in_force(state, rules::GATES),
         id: id.clone(),
         version: change.index,
@@ -119,6 +120,18 @@ pub(super) fn delete(state: &mut State, id: &ServiceId) -> Outcome {
         return Err(Rejection::ServiceInUse(id.clone()));
     }
     state.services.remove(id);
+    Ok(vec![Changed::Service(id.clone())])
+}
+
+/// Keeps the version of the service. Docker's clients read it before an update, and fail if it has changed.
+pub(super) fn note_failed_requests(
+    state: &mut State,
+    id: &ServiceId,
+    found: &FailedRequests,
+) -> Outcome {
+    let service = state.service_mut(id);
+    let service = service.ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
+    service.failed_requests.clone_from(found);
     Ok(vec![Changed::Service(id.clone())])
 }
 

@@ -48,12 +48,18 @@ pub(super) fn versions(before: &State, after: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A record of the counts of a release is the only change that keeps the version.
+/// Records of failed requests and of the counts of a release are the only changes that keep the version.
 fn with_counts_of<'a>(old: &'a Service, new: &Service) -> Cow<'a, Service> {
+    let mut old = Cow::Borrowed(old);
+    if old.failed_requests != new.failed_requests {
+        old.to_mut()
+            .failed_requests
+            .clone_from(&new.failed_requests);
+    }
     let (Some(status), Some(release)) = (&new.update_status, new.undecided_release()) else {
-        return Cow::Borrowed(old);
+        return old;
     };
-    let mut old = old.clone();
+    let mut old = old.into_owned();
     if let Some(earlier) = &mut old.update_status
         && let Some(recorded) = &mut earlier.release
     {

@@ -21,6 +21,7 @@ mod dependency;
 mod deployment;
 mod engine;
 mod engine_network;
+mod failed_requests;
 mod file;
 mod file_template;
 mod forward;
@@ -102,6 +103,7 @@ pub use engine::{
 };
 pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
+pub use failed_requests::{FailedRequests, RequestOutage, RequestTotals, SuspectTasks};
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
 pub use forward::{Forward, InvalidForward};

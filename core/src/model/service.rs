@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::autoscale::{Autoscale, Scaling};
 use super::container::{ContainerSpec, TaskSpec};
 use super::dependency::Dependency;
+use super::failed_requests::FailedRequests;
 use super::file::FileKind;
 use super::gate::Gate;
 use super::id::{FileId, ServiceId};
@@ -31,7 +32,7 @@ pub struct Service {
     /// Its identifier.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Index of the last change, other than a record of the counts of a release.
+    /// Index of the last change, other than a record of failed requests or of the counts of a release.
     pub version: Version,
     /// When it was created.
     pub created_at: Timestamp,
@@ -72,6 +73,9 @@ pub struct Service {
     /// Whether it was created with start-first as its default: see [`update_order`](Self::update_order).
     #[serde(skip)]
     pub prefers_start_first: bool,
+    /// What the answers of its tasks have shown.
+    #[serde(skip_serializing_if = "FailedRequests::is_empty")]
+    pub failed_requests: FailedRequests,
     /// Whether the service is being removed: its tasks stop, and it is deleted after the last one.
     pub removing: bool,
 }

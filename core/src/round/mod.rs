@@ -34,7 +34,8 @@ use crate::autoscale::{Autoscaler, CpuUse};
 use crate::command::Command;
 use crate::decision::Decision;
 use crate::drain::{Acks, NodeAck};
-use crate::model::{NodeId, TaskId, Timestamp, Version};
+use crate::failed_requests::RequestMonitor;
+use crate::model::{NodeId, RequestTotals, TaskId, Timestamp, Version};
 use crate::release::Counted;
 use crate::schema::{self, Asked, Feature};
 use crate::state::State;
@@ -65,6 +66,8 @@ pub struct Heard {
     pub acks: BTreeMap<NodeId, NodeAck>,
     /// What balancers have counted for releases.
     pub counted: Vec<Counted>,
+    /// The requests of tasks that nodes have reported since the last round.
+    pub requests: BTreeMap<TaskId, RequestTotals>,
     /// The recent CPU use of tasks. It is read only if [`Rounds::are_chores_due`].
     pub cpu: BTreeMap<TaskId, CpuUse>,
     /// The Auto Scaling group and the load of hosts. They are read at the same times.
@@ -79,6 +82,7 @@ pub struct Rounds {
     /// [`Heard::leader_for`] of the last round with chores.
     chores_done: Duration,
     autoscaler: Autoscaler,
+    requests: RequestMonitor,
     host_scaler: hosts::HostScaler,
 }
 
@@ -105,6 +109,7 @@ impl Rounds {
             settled: None,
             chores_done: Duration::ZERO,
             autoscaler: Autoscaler::default(),
+            requests: RequestMonitor::default(),
             host_scaler: hosts::HostScaler::default(),
         }
     }
@@ -141,12 +146,14 @@ impl Rounds {
             leader_for,
         };
         add(&mut all, release::advance(state, &counts, now));
+        add(&mut all, self.requests.decide(state, &heard.requests, now));
         if leader_for >= REPORTS_ARRIVE {
             add(&mut all, handover::advance(state, now));
             add(&mut all, deployment::advance(state, now, seed));
         }
         if self.are_chores_due(leader_for) {
             self.chores_done = leader_for;
+            self.requests.clean_up(state);
             add(&mut all, self.autoscaler.decide(state, &heard.cpu, now));
             add(&mut all, tidy(state, now));
             add(&mut all, hosts::mark(state));

@@ -48,6 +48,9 @@ pub(crate) const RECOVERY: u32 = 3;
 /// The schema in which stamps that agree end the doubt about a volume, and name its data.
 pub(crate) const AGREEING_STAMPS: u32 = 4;
 
+/// The schema in which services record their failed requests.
+pub(crate) const FAILED_REQUESTS: u32 = 4;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -63,7 +63,8 @@ fn defaults_are_compared_by_every_manager() {
     );
     assert_eq!(
         serde_json::to_string(&service.in_effect().release).unwrap(),
-        "{\"Strategy\":\"rolling\",\"Canary\":0.0,\"Bake\":300000000000,\"WarmUp\":30000000000,\"Promote\":\"auto\"}"
+        "{\"Strategy\":\"rolling\",\"Canary\":0.0,\"Bake\":300000000000,\"WarmUp\":30000000000,\"Promote\":\"auto\",\
+         \"FailOn5xx\":true}"
     );
     let container = &containers[0];
     let container = (&container.settings, &container.engine, &container.check);

@@ -241,6 +241,11 @@ pub const FEATURES: &[Feature] = &[
         },
     },
     Feature {
+        name: "records of failed requests",
+        schema: crate::rules::FAILED_REQUESTS,
+        is_used: |asked| matches!(asked, Asked::Command(Command::NoteFailedRequests { .. })),
+    },
+    Feature {
         name: "`--lb-policy cookie`",
         schema: 3,
         is_used: |asked| matches!(asked, Asked::Service(spec) if spec.lb.policy() == LbPolicy::Cookie),

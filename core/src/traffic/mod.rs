@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod endpoints;
+pub mod failed_requests;
 pub mod fall_back;
 pub mod guards;
 pub(crate) mod handover;

@@ -135,6 +135,7 @@ fn no_credentials_are_shown() {
         gate: None,
         former_ports: None,
         prefers_start_first: false,
+        failed_requests: swarmlet_core::model::FailedRequests::default(),
         scaling: None,
         runs: Default::default(),
         removing: false,

@@ -237,6 +237,9 @@ impl Session {
                 Some(From::Cpu(cpu)) => {
                     report.cpu = Some(node_report::cpu(&self.raft.state(), &self.node, cpu));
                 }
+                Some(From::Requests(requests)) => {
+                    report.requests = node_report::requests(&self.raft.state(), requests.tasks);
+                }
                 Some(From::Observation(observation)) => {
                     report.observation = Some(Seen::now(node_report::observation(
                         &self.reader,

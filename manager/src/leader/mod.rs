@@ -172,6 +172,7 @@ fn hear(raft: &Raft, volatile: &VolatileState, state: &State, began: Instant) ->
         nodes,
         acks: volatile.acks(now).nodes,
         counted: volatile.counted(now).counted,
+        requests: volatile.take_requests(),
         ..Heard::default()
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use swarmlet_core::autoscale::{self, CpuUse};
 use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
-use swarmlet_core::model::{NodeId, TaskId, Version};
+use swarmlet_core::model::{NodeId, RequestTotals, TaskId, Version};
 use swarmlet_core::release::{self, Counted};
 use swarmlet_core::usage::{History, Traffic};
 use swarmlet_core::{hosts, liveness, state::State};
@@ -56,6 +56,8 @@ struct Inner {
     hosts: BTreeMap<NodeId, v1::HostUse>,
     /// What each node's tasks use, and when it said so.
     cpu: BTreeMap<NodeId, (v1::CpuReport, Instant)>,
+    /// The requests of tasks since the last round.
+    requests: BTreeMap<TaskId, RequestTotals>,
     /// The clients since the last tick of `history`.
     traffic: BTreeMap<(NodeId, String), Traffic>,
     history: History,
@@ -131,6 +133,9 @@ impl VolatileState {
                             .or_default()
                             .add(&clients.into());
                     }
+                }
+                for (task, totals) in &report.requests {
+                    inner.requests.entry(task.clone()).or_default().add(*totals);
                 }
                 if let Some(speaker) = report.speaker {
                     inner.speakers.insert(node.clone(), (speaker, now));
@@ -283,6 +288,11 @@ impl VolatileState {
             .values()
             .flat_map(|(report, _)| report.tasks.clone())
             .collect()
+    }
+
+    /// Returns the requests of tasks since the last call.
+    pub(crate) fn take_requests(&self) -> BTreeMap<TaskId, RequestTotals> {
+        std::mem::take(&mut self.lock().requests)
     }
 
     /// Returns the clients since the last call.

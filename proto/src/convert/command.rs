@@ -275,6 +275,12 @@ impl From<&Command> for v1::Command {
                 reason: reason.clone(),
             }),
             Command::StepJob(step) => Kind::StepJob(step.into()),
+            Command::NoteFailedRequests { id, found } => {
+                Kind::NoteFailedRequests(v1::NoteFailedRequests {
+                    id: id.to_string(),
+                    found: Some(found.as_ref().into()),
+                })
+            }
             Command::StepRelease(step) => Kind::StepRelease(step.as_ref().into()),
             Command::OpenGate { id, deployment } => Kind::OpenGate(v1::OpenGate {
                 id: id.to_string(),
@@ -497,6 +503,10 @@ impl TryFrom<Kind> for Command {
                 reason: m.reason,
             },
             Kind::StepJob(m) => Self::StepJob(m.try_into()?),
+            Kind::NoteFailedRequests(m) => Self::NoteFailedRequests {
+                id: id("id", &m.id, ServiceId::parse)?,
+                found: Box::new(required("found", m.found)?),
+            },
             Kind::StepRelease(m) => Self::StepRelease(Box::new(m.try_into()?)),
             Kind::OpenGate(m) => Self::OpenGate {
                 id: service(&m.id)?,

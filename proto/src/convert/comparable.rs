@@ -94,6 +94,8 @@ const LATER: &[(u32, &Path)] = &[
     (3, &[4, 441]),
     (3, &[4, 442]),
     (3, &[901, 3, 440]),
+    // services.failed_requests
+    (4, &[4, 520]),
     // operations
     (2, &[140]),
     // operations.data and kept_as, volumes.data_since and last_backup

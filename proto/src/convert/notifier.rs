@@ -15,7 +15,7 @@ record!(Incident {
     at = at_ms, due_at = due_at_ms, end_due_at = end_due_at_ms
 });
 record!(NotifierPing { url, error });
-record!(Finding { level, check, text, remedy, node, kind, subject, occurrence; posted_from = posted_from_ms });
+record!(Finding { level, is_outage, check, text, remedy, node, kind, subject, occurrence; posted_from = posted_from_ms });
 mirrored!(FindingLevel {
     Ok,
     Unclear,

@@ -45,7 +45,7 @@ impl Field<v1::FormerPorts> for Vec<PortSpec> {
 
 record!(Service {
     id, version, spec, spec_version, removing, previous_spec, update_status, rebalance, addresses, waiting,
-    runs, scaling, gate, former_ports, prefers_start_first;
+    runs, scaling, gate, former_ports, prefers_start_first, failed_requests;
     created_at = created_at_ms, updated_at = updated_at_ms
 });
 record!(Rebalance { moves_left; started_at = started_at_ms });

@@ -96,7 +96,8 @@ record!(ReleaseConfig {;
     bake = bake_ns,
     warm_up = warm_up_ns,
     promote = promote,
-    test = test
+    test = test,
+    fail_on_5xx = fail_on_5xx
 });
 settings!(ReleaseConfig);
 
@@ -196,4 +197,9 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[900, 12, 380, 6]), // ReleaseConfig.test
     (2, &[900, 16, 380, 6]), // ReleaseConfig.test
     (2, &[901, 3, 5, 2, 380, 6]), // ReleaseConfig.test
+    (4, &[4, 5, 380, 7]), // ReleaseConfig.fail_on_5xx
+    (4, &[4, 8, 380, 7]), // ReleaseConfig.fail_on_5xx
+    (4, &[900, 12, 380, 7]), // ReleaseConfig.fail_on_5xx
+    (4, &[900, 16, 380, 7]), // ReleaseConfig.fail_on_5xx
+    (4, &[901, 3, 5, 2, 380, 7]), // ReleaseConfig.fail_on_5xx
 ];

@@ -1609,6 +1609,8 @@ pub struct ReleaseConfig {
     pub promote: ::core::option::Option<i32>,
     #[prost(string, optional, tag = "6")]
     pub test: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "7")]
+    pub fail_on_5xx: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateConfig {
@@ -4064,6 +4066,37 @@ pub struct Service {
     pub former_ports: ::core::option::Option<FormerPorts>,
     #[prost(bool, tag = "442")]
     pub prefers_start_first: bool,
+    #[prost(message, optional, tag = "520")]
+    pub failed_requests: ::core::option::Option<FailedRequests>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailedRequests {
+    #[prost(message, optional, tag = "1")]
+    pub outage: ::core::option::Option<RequestOutage>,
+    #[prost(message, optional, tag = "2")]
+    pub suspects: ::core::option::Option<SuspectTasks>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestOutage {
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    #[prost(message, optional, tag = "2")]
+    pub totals: ::core::option::Option<RequestTotals>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SuspectTasks {
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestTotals {
+    #[prost(uint64, tag = "1")]
+    pub requests: u64,
+    /// Requests that got 5xx, or no valid answer.
+    #[prost(uint64, tag = "2")]
+    pub errors: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Gate {
@@ -8091,7 +8124,10 @@ pub struct RequireVolumesRequest {
 pub struct RequireVolumesResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5, 40, 100, 60, 800")]
+    #[prost(
+        oneof = "agent_message::Kind",
+        tags = "1, 2, 3, 4, 5, 40, 100, 60, 800, 520"
+    )]
     pub kind: ::core::option::Option<agent_message::Kind>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -8120,6 +8156,8 @@ pub mod agent_message {
         Leaving(super::Leaving),
         #[prost(message, tag = "800")]
         Cpu(super::CpuReport),
+        #[prost(message, tag = "520")]
+        Requests(super::RequestReport),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8158,6 +8196,19 @@ pub struct Traffic {
     /// The number of HTTP requests, by the upper bound of their latency in microseconds.
     #[prost(btree_map = "uint64, uint64", tag = "3")]
     pub latencies: ::prost::alloc::collections::BTreeMap<u64, u64>,
+}
+/// The HTTP requests that the node's balancer has sent to tasks since the last report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequestReport {
+    #[prost(message, repeated, tag = "1")]
+    pub tasks: ::prost::alloc::vec::Vec<TaskRequests>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskRequests {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub totals: ::core::option::Option<RequestTotals>,
 }
 /// The first message of a session.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11503,6 +11554,8 @@ pub struct Finding {
     pub occurrence: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "9")]
     pub posted_from_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "10")]
+    pub is_outage: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -12157,7 +12210,7 @@ pub struct Proposal {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 440, 441, 340, 380, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
+        tags = "1, 2, 3, 160, 4, 620, 120, 230, 150, 460, 485, 151, 152, 459, 10, 11, 12, 13, 14, 15, 16, 40, 800, 801, 802, 400, 401, 450, 451, 452, 453, 500, 140, 141, 100, 101, 102, 700, 701, 20, 21, 22, 23, 24, 25, 26, 440, 441, 340, 380, 520, 803, 900, 901, 902, 903, 904, 30, 31, 32, 33, 34, 35, 36, 60, 61, 62, 63"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -12266,6 +12319,8 @@ pub mod command {
         StepJob(super::JobStep),
         #[prost(message, tag = "380")]
         StepRelease(super::ReleaseStep),
+        #[prost(message, tag = "520")]
+        NoteFailedRequests(super::NoteFailedRequests),
         #[prost(message, tag = "803")]
         Autoscale(super::AutoscaleService),
         #[prost(message, tag = "900")]
@@ -12675,6 +12730,13 @@ pub struct AutoscaleService {
     pub replicas: u32,
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoteFailedRequests {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub found: ::core::option::Option<FailedRequests>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndWait {
@@ -19259,6 +19321,8 @@ pub struct NodeReport {
     pub host: ::core::option::Option<HostUse>,
     #[prost(message, optional, tag = "800")]
     pub cpu: ::core::option::Option<CpuReport>,
+    #[prost(message, repeated, tag = "520")]
+    pub requests: ::prost::alloc::vec::Vec<TaskRequests>,
 }
 /// The process of an agent. If two processes report for the same node, a host was copied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -68,6 +68,7 @@ const fn variants() -> usize {
             | Command::HandOver { .. }
             | Command::StepJob(_)
             | Command::StepRelease(_)
+            | Command::NoteFailedRequests { .. }
             | Command::CreateTask { .. }
             | Command::AssignTask { .. }
             | Command::ExplainTask { .. }
@@ -90,7 +91,7 @@ const fn variants() -> usize {
             | Command::KeepTask { .. } => {}
         }
     }
-    67
+    68
 }
 
 #[test]

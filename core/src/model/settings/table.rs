@@ -282,7 +282,7 @@ settings! {
         }
     }
 
-    /// Whether an update runs both versions side by side first, and how it decides between them.
+    /// Whether an update runs both versions side by side first, and how it judges the answers of the new one.
     pub struct ReleaseConfig {
         1 => strategy: UpdateStrategy = (UpdateStrategy::Rolling) {
             flag: "strategy", value_name: "STRATEGY", schema: 2,
@@ -300,7 +300,8 @@ settings! {
         #[serde(serialize_with = "nanoseconds")]
         4 => warm_up: Duration = (Duration::from_secs(30)) {
             flag: "warm-up", schema: 2,
-            help: "First part of the bake time, at most half of it, in which slow answers do not count",
+            help: "Time in which errors do not fail a rolling update; also the first part of the bake time, at most half of \
+                   it, in which slow answers do not count",
         }
         5 => promote: Promotion = (Promotion::Auto) {
             flag: "promote", value_name: "MODE", schema: 2,
@@ -309,6 +310,11 @@ settings! {
         6 => test: String {
             flag: "test", value_name: "PORT|NAME", schema: 2,
             help: "Published port or name of the service that leads only to the new tasks of a canary or a blue-green update",
+        }
+        #[serde(rename = "FailOn5xx")]
+        7 => fail_on_5xx: bool = (true) {
+            flag: "fail-on-5xx", schema: 4,
+            help: "Fail a rolling update if most HTTP requests to the new tasks get 5xx or an invalid answer",
         }
     }
 

@@ -3,7 +3,7 @@
 //! It describes this moment, from what every client can read. The first word that applies is chosen:
 //!
 //! 1. what has stopped the service as a whole: its removal, a paused update, the wait of a job for its trigger;
-//! 2. the worst trouble of a task: see `trouble`;
+//! 2. the worst trouble of a task (see `trouble`), or of its requests;
 //! 3. what is in progress: a wait for a dependency, an update, a start;
 //! 4. how it has ended up: completed, stopped, rolled back or running.
 
@@ -56,6 +56,8 @@ pub enum Word {
     Unhealthy,
     /// A task runs, but none of its published TCP ports answers.
     NotListening,
+    /// Most HTTP requests get 5xx or an invalid answer.
+    Failing,
     /// A task has ended, and its successor does not run yet.
     Restarting,
     /// Its tasks stop, and then it is deleted.
@@ -108,6 +110,7 @@ impl fmt::Display for Word {
             Self::NodeLost => "node-lost",
             Self::Unhealthy => "unhealthy",
             Self::NotListening => "not-listening",
+            Self::Failing => "failing",
             Self::Restarting => "restarting",
             Self::Removing => "removing",
             Self::Waiting => "waiting",
@@ -187,7 +190,10 @@ fn judge(seen: &Seen<'_>, counts: Counts) -> (Word, Option<String>) {
     let update = service.update_status.as_ref();
     let state = update.map(|update| update.state);
     let message = update.map(|update| update.message.clone());
-    let (trouble, cause) = trouble::worst(seen).unzip();
+    let outage = service.failed_requests.outage;
+    let failing = outage.map(|outage| (Word::Failing, outage.to_string()));
+    let troubles = trouble::worst(seen).into_iter().chain(failing);
+    let (trouble, cause) = troubles.min_by_key(|(word, _)| *word).unzip();
     let whole = match state {
         Some(UpdateState::Paused) => Some((Word::UpdatePaused, message.clone())),
         Some(UpdateState::RollbackPaused) => Some((Word::RollbackPaused, message.clone())),
@@ -283,6 +289,7 @@ fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
             format!("{logs}, then deploy a corrected version")
         }
         Word::CrashLoop | Word::Unhealthy | Word::Restarting => logs,
+        Word::Failing => failing_advice(service),
         Word::Rejected => format!(
             "correct the service; `swarmlet service ps --no-trunc {name}` shows each attempt"
         ),
@@ -295,4 +302,10 @@ fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
         Word::NodeLost => "check the node with `swarmlet node ls` and `swarmlet doctor`".to_owned(),
         _ => return None,
     })
+}
+
+/// What a user can do if most requests of a service fail.
+pub(crate) fn failing_advice(service: &Service) -> String {
+    let name = &service.spec.name;
+    format!("read `swarmlet route logs --failed {name}` and `swarmlet service logs {name}`")
 }

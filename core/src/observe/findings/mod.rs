@@ -13,6 +13,7 @@ mod aws;
 mod data;
 mod nodes;
 mod ports;
+mod requests;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,8 @@ pub(super) const JOB: &str = "job-failed";
 pub(super) const NODE: &str = "node-lost";
 pub(super) const DISK: &str = "disk-full";
 pub(super) const NODE_PROBLEM: &str = "node-problem";
+const DOWN: &str = "service-down";
+const FAILING: &str = "service-failing";
 const CERTIFICATE: &str = "certificate-failed";
 
 /// The subject of [`of_full_disks`]. That of a single disk has a host and a path.
@@ -41,6 +44,8 @@ const INTERRUPTIONS: u32 = 3;
 pub struct Finding {
     /// How bad it is.
     pub level: FindingLevel,
+    /// Whether clients of a service get no useful answer now. Such a finding is shown before others of its level.
+    pub is_outage: bool,
     /// What was checked, as `doctor` names it: `services`.
     pub check: String,
     /// A sentence that names the object. It may contain text from outside.
@@ -79,6 +84,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     for service in state.services().filter(|it| it.spec.one_off.is_none()) {
         found.extend(ports::closed(state, service, now));
         found.extend(services::find(state, service, now));
+        found.extend(requests::find(service));
         found.extend(ports::private(state, service));
     }
     found.extend(data::find(state, now));
@@ -91,11 +97,18 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
     found
 }
 
+/// Whether a notification of this kind is about an outage.
+#[must_use]
+pub fn is_outage_kind(kind: &str) -> bool {
+    [DOWN, FAILING].contains(&kind)
+}
+
 impl FindingLevel {
     /// A finding of this level, without a notification.
     pub(super) fn of(self, check: &str, text: impl Into<String>, remedy: &str) -> Finding {
         Finding {
             level: self,
+            is_outage: false,
             check: check.to_owned(),
             text: text.into(),
             remedy: remedy.to_owned(),
@@ -120,6 +133,13 @@ impl Finding {
             kind: kind.to_owned(),
             subject: subject.to_owned(),
             posted_from,
+            ..self
+        }
+    }
+
+    fn outage(self) -> Self {
+        Self {
+            is_outage: true,
             ..self
         }
     }

@@ -27,13 +27,23 @@ pub(super) fn closed(state: &State, service: &Service, now: Timestamp) -> Vec<Fi
         }
     }
     let name = &service.spec.name;
+    let answers = |task: &Task| {
+        task.tcp_targets()
+            .any(|port| task.reach(port) == Reach::Answers)
+    };
+    let is_outage = !state
+        .tasks_of(&service.id)
+        .any(|task| task.is_live() && answers(task));
     let finding = |(cause, (count, is_broken))| {
         let found = format!("{} of service {name}: {cause}", counted(count, "task"));
         let remedy = format!(
             "publish the port on which the program listens, or correct the program (swarmlet service logs {name})"
         );
         let level = if is_broken { Problem } else { Warning };
-        level.of("ports", found, &remedy)
+        Finding {
+            is_outage,
+            ..level.of("ports", found, &remedy)
+        }
     };
     causes.into_iter().map(finding).collect()
 }

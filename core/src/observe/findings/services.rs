@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::FindingLevel::{Unclear, Warning};
-use super::{Finding, JOB};
+use super::{DOWN, Finding, JOB};
 use crate::condition::{self, ServiceCondition, Word};
 use crate::model::{Service, Task, Timestamp};
 use crate::rules::was_stable;
@@ -12,7 +12,6 @@ use crate::state::State;
 
 const CHECK: &str = "services";
 const CRASH_LOOP: &str = "crash-loop";
-const DOWN: &str = "service-down";
 const DEGRADED: &str = "service-degraded";
 
 /// How long a service may be without a task while nothing is on the way to start one.
@@ -48,12 +47,12 @@ pub(super) fn find(state: &State, service: &Service, now: Timestamp) -> Vec<Find
         one.text.insert_str(0, "no task runs for service ");
         let grace = if is_stuck { STUCK } else { STARTING };
         one = one.posted(DOWN, name, Some(since.after(grace)));
-    } else if is_stuck && !is_paused(word) {
+    } else if is_stuck && !is_paused(word) && word != Word::Failing {
         one = one.posted(DEGRADED, name, Some(since.after(PARTLY)));
     }
     let is_shown_at_once = match word {
         // These have separate checks.
-        Word::NodeLost | Word::NotListening => false,
+        Word::NodeLost | Word::NotListening | Word::Failing => false,
         Word::NoNode => !tasks().any(|task| barrier(state, task).is_some()),
         _ => is_stuck,
     };
@@ -105,7 +104,10 @@ fn described(service: &Service, condition: &ServiceCondition) -> Finding {
         Some(detail) => format!("{name}: {word}: {detail}"),
         None => format!("{name}: {word}"),
     };
-    Warning.of(CHECK, text, condition.advice.as_deref().unwrap_or_default())
+    Finding {
+        is_outage: condition.counts.is_down(),
+        ..Warning.of(CHECK, text, condition.advice.as_deref().unwrap_or_default())
+    }
 }
 
 /// The last change of the service's tasks or of their nodes. While an operation on a volume holds them, this is the end

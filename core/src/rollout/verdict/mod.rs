@@ -38,6 +38,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::condition;
 use crate::data_warnings;
 use crate::model::{
     Condition, Failure, RestartCondition, Service, ServiceId, Task, TaskState, Timestamp,
@@ -234,6 +235,13 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
         report.warnings.extend(unnamed);
         let unproven = crate::release::warning(service).filter(|_| is_recent(ended, goal));
         report.warnings.extend(unproven);
+    }
+    if report.verdict == Verdict::Converged
+        && let Some(outage) = service.failed_requests.outage
+    {
+        let (name, advice) = (&service.spec.name, condition::failing_advice(service));
+        let warning = format!("service {name}: {outage}: {advice}");
+        report.warnings.push(warning);
     }
     report
 }

@@ -158,6 +158,7 @@ fn is_down(state: &State, service: &Service, now: Timestamp) -> bool {
         task.is_member()
             && task.is_healthy()
             && !is_deaf(task)
+            && !service.failed_requests.is_suspect(&task.id)
             && (task.restart.failures == 0 || is_steady(service, task, now))
     };
     // Without an update, no change has taken it down. A rollback that runs is the cure.

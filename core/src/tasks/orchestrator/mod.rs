@@ -59,6 +59,8 @@ use crate::state::State;
 pub use global::nowhere;
 pub(crate) use global::takes_part;
 pub use restart::restart_in_place;
+pub(crate) use slot::was_deployed;
+pub(crate) use updater::fail as fail_update;
 
 /// The maximum number of tasks that one pass creates; the next pass creates more. A mistyped number of replicas
 /// must not lead to a single proposal that fills the leader's memory.

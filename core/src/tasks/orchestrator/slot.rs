@@ -164,9 +164,11 @@ impl<'a> Slot<'a> {
     }
 }
 
-/// Whether a task is healthy, and has run for the monitor time of its service.
+/// Whether a task is healthy, has run for the monitor time of its service, and is not suspect for its answers.
 pub(crate) fn is_steady(service: &Service, task: &Task, now: Timestamp) -> bool {
-    task.is_healthy() && task.status.at.after(service.update_config().monitor()) <= now
+    task.is_healthy()
+        && task.status.at.after(service.update_config().monitor()) <= now
+        && !service.failed_requests.is_suspect(&task.id)
 }
 
 /// Whether a task is outdated, and belongs to the last specification whose deployment completed.

@@ -24,7 +24,7 @@
 //! their programs need seconds to start.
 //!
 //! Seats limit the pace. `guard.rs` limits the damage: it keeps healthy slots as they are until the new version has
-//! proved itself, and while other slots fail.
+//! proved itself, and while other slots fail. A task whose requests fail proves nothing (`traffic/failed_requests`).
 //!
 //! The updater stores nothing. It derives seats, waits and deadlines from the tasks, and `apply` counts the
 //! failures in the service. A new leader therefore continues where the last one stopped.
@@ -504,7 +504,9 @@ impl Update<'_> {
                 let watched = new.status.at.after(self.config.monitor());
                 // A task of an earlier attempt may run between two failures.
                 let is_watched = is_new(self.service, new) || new.restart.failures > 0;
-                new.is_healthy() && (!is_watched || watched <= self.now)
+                new.is_healthy()
+                    && (!is_watched || watched <= self.now)
+                    && !self.service.failed_requests.is_suspect(&new.id)
             };
             let over = || slot.finished.iter().any(|task| is_over(task, policy));
             slot.members().all(|task| !self.service.is_outdated(task))

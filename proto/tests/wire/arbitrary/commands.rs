@@ -161,6 +161,12 @@ fn node_commands() -> Vec<BoxedStrategy<Command>> {
         text()
             .prop_map(|name| Command::RemoveVolume { name })
             .boxed(),
+        (service_id(), release::failed_requests())
+            .prop_map(|(id, found)| Command::NoteFailedRequests {
+                id,
+                found: Box::new(found),
+            })
+            .boxed(),
         release::step()
             .prop_map(|step| Command::StepRelease(Box::new(step)))
             .boxed(),

@@ -158,6 +158,7 @@ fn service() -> impl Strategy<Value = Service> {
             (
                 option::of(deployment::gate()),
                 option::of(vec(port_spec(), 0..2)),
+                release::failed_requests(),
             )
                 .boxed(),
         ),
@@ -177,7 +178,7 @@ fn service() -> impl Strategy<Value = Service> {
                     (scaling, runs),
                     addresses,
                     [waiting, removing, prefers_start_first],
-                    (gate, former_ports),
+                    (gate, former_ports, failed_requests),
                 ),
             )| Service {
                 id,
@@ -194,6 +195,7 @@ fn service() -> impl Strategy<Value = Service> {
                 gate,
                 former_ports,
                 prefers_start_first,
+                failed_requests,
                 scaling,
                 runs,
                 removing,

@@ -3,7 +3,10 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use swarmlet_core::endpoints::Split;
-use swarmlet_core::model::{Answers, Release, ReleaseCounts, ReleasePhase, ReleaseStep, Served};
+use swarmlet_core::model::{
+    Answers, FailedRequests, Release, ReleaseCounts, ReleasePhase, ReleaseStep, RequestOutage,
+    RequestTotals, Served, SuspectTasks,
+};
 
 use super::{one_of, service_id, task_id, text, timestamp, version};
 
@@ -117,4 +120,17 @@ pub(super) fn splits() -> BoxedStrategy<Vec<Split>> {
         old,
     });
     vec(split, 0..2).boxed()
+}
+
+pub(crate) fn failed_requests() -> BoxedStrategy<FailedRequests> {
+    let outage =
+        (timestamp(), any::<[u64; 2]>()).prop_map(|(since, [requests, errors])| RequestOutage {
+            since,
+            totals: RequestTotals { requests, errors },
+        });
+    let suspects = (timestamp(), vec(task_id(), 1..3))
+        .prop_map(|(since, tasks)| SuspectTasks { since, tasks });
+    (proptest::option::of(outage), proptest::option::of(suspects))
+        .prop_map(|(outage, suspects)| FailedRequests { outage, suspects })
+        .boxed()
 }

@@ -1,0 +1,107 @@
+//! What the answers of its tasks say about a service. `traffic/failed_requests` has the design.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::id::TaskId;
+use super::time::Timestamp;
+
+/// A number of HTTP requests that tasks have received. Requests whose client has left before the answer are left out.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RequestTotals {
+    /// Includes the errors.
+    pub requests: u64,
+    /// Requests that got 5xx, or no valid answer.
+    pub errors: u64,
+}
+
+/// The leader's conclusions from the requests of a service. They are stored so that clients, the updater and the next
+/// leader need no counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FailedRequests {
+    /// Present while most requests of the service fail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage: Option<RequestOutage>,
+    /// Present while an update does not trust tasks because of their answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspects: Option<SuspectTasks>,
+}
+
+/// The evidence that most requests of a service fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RequestOutage {
+    /// When the leader noticed it.
+    pub since: Timestamp,
+    /// The latest requests at that time.
+    pub totals: RequestTotals,
+}
+
+/// Tasks of a version whose requests mostly fail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SuspectTasks {
+    /// When the version began to fail.
+    pub since: Timestamp,
+    /// Sorted, and never empty.
+    #[serde(rename = "TaskIDs")]
+    pub tasks: Vec<TaskId>,
+}
+
+impl RequestTotals {
+    /// Adds other requests.
+    pub fn add(&mut self, other: Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.errors = self.errors.saturating_add(other.errors);
+    }
+
+    /// The requests after an earlier reading of the same counters. Counters that are lower have started again.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Self {
+        let requests = self.requests.checked_sub(earlier.requests);
+        let errors = self.errors.checked_sub(earlier.errors);
+        requests
+            .zip(errors)
+            .map_or(self, |(requests, errors)| Self { requests, errors })
+    }
+
+    /// Whether there are errors, and they are at least this percentage of the requests.
+    pub(crate) fn reaches(self, percent: u32) -> bool {
+        self.errors > 0
+            && u128::from(self.errors) * 100 >= u128::from(self.requests) * u128::from(percent)
+    }
+}
+
+impl FailedRequests {
+    /// Whether nothing is known to fail.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.outage.is_none() && self.suspects.is_none()
+    }
+
+    /// Whether an update must not trust this task.
+    #[must_use]
+    pub fn is_suspect(&self, task: &TaskId) -> bool {
+        let suspects = self.suspects.as_ref();
+        suspects.is_some_and(|suspects| suspects.tasks.contains(task))
+    }
+}
+
+impl fmt::Display for RequestTotals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", self.errors, self.requests)
+    }
+}
+
+impl fmt::Display for RequestOutage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { since, totals } = self;
+        write!(
+            f,
+            "most requests get 5xx or an invalid answer ({totals} at {since})"
+        )
+    }
+}

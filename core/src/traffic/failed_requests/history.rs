@@ -1,0 +1,101 @@
+//! The latest requests of tasks, in steps of time.
+//!
+//! A window ends at the newest request and not at the present, so evidence does not expire while no client comes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::model::{RequestTotals, Timestamp};
+
+/// Fewer requests prove nothing.
+pub(super) const SAMPLE: u64 = 20;
+
+/// The longest window.
+pub(super) const KEPT: Duration = Duration::from_secs(60);
+
+/// Nodes report no more often.
+const STEP_MS: u64 = 500;
+
+/// A version that fails half of its requests has such a streak of good ones once in 256 tries.
+const GOOD_STREAK: u64 = 8;
+
+/// The window that says what happens now.
+pub(super) const PRESENT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct History(BTreeMap<Timestamp, RequestTotals>);
+
+impl History {
+    /// Adds requests, and forgets those that no window needs.
+    pub(super) fn record(&mut self, totals: RequestTotals, now: Timestamp) {
+        let step = Timestamp(now.0 - now.0 % STEP_MS);
+        self.0.entry(step).or_default().add(totals);
+        if let Some((oldest, _)) = self.window(KEPT, SAMPLE).last() {
+            self.0 = self.0.split_off(&oldest);
+        }
+    }
+
+    /// The requests of several tasks together.
+    pub(super) fn pooled<'a>(histories: impl Iterator<Item = &'a Self>) -> Self {
+        let mut pool = Self::default();
+        for (at, totals) in histories.flat_map(|history| &history.0) {
+            pool.0.entry(*at).or_default().add(*totals);
+        }
+        pool
+    }
+
+    /// The requests of the last `span` that had any, and earlier ones until they are a [`SAMPLE`].
+    pub(super) fn latest(&self, span: Duration) -> RequestTotals {
+        self.sum(span, SAMPLE)
+    }
+
+    pub(super) fn last_error(&self) -> Option<Timestamp> {
+        let mut steps = self.0.iter().rev();
+        steps.find_map(|(at, totals)| (totals.errors > 0).then_some(*at))
+    }
+
+    /// Whether the very last requests fail. On a quiet site, a sample reaches back into a warm-up that is over.
+    pub(super) fn keeps_failing(&self) -> bool {
+        let last = |requests| self.sum(Duration::ZERO, requests);
+        last(1).errors > 0 && last(GOOD_STREAK).reaches(50)
+    }
+
+    /// Whether the newest requests show that the tasks work. On a quiet site, one good request long after the last error
+    /// must do.
+    pub(super) fn answers_well(&self) -> bool {
+        let steps = self.0.values().rev();
+        let good = steps.take_while(|totals| totals.errors == 0);
+        let streak = good.fold(0, |sum: u64, totals| sum.saturating_add(totals.requests));
+        let times = self.newest().zip(self.last_error());
+        let present = self.latest(PRESENT);
+        streak >= GOOD_STREAK
+            || times.is_some_and(|(newest, error)| newest.since(error) >= KEPT)
+            || (present.requests >= SAMPLE && !present.reaches(25))
+    }
+
+    fn newest(&self) -> Option<Timestamp> {
+        self.0.keys().next_back().copied()
+    }
+
+    fn sum(&self, span: Duration, sample: u64) -> RequestTotals {
+        let mut sum = RequestTotals::default();
+        self.window(span, sample)
+            .for_each(|(_, totals)| sum.add(totals));
+        sum
+    }
+
+    /// The steps that cover both the span and the sample, newest first.
+    fn window(
+        &self,
+        span: Duration,
+        sample: u64,
+    ) -> impl Iterator<Item = (Timestamp, RequestTotals)> {
+        let (newest, mut requests) = (self.newest().unwrap_or_default(), 0_u64);
+        let steps = self.0.iter().rev().map(|(at, totals)| (*at, *totals));
+        steps.take_while(move |(at, totals)| {
+            let is_needed = newest.since(*at) < span || requests < sample;
+            requests = requests.saturating_add(totals.requests);
+            is_needed
+        })
+    }
+}

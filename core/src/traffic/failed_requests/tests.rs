@@ -1,0 +1,338 @@
+use super::*;
+use crate::condition::{self, Word};
+use crate::findings::{self, FindingLevel};
+use crate::model::{PortRoute, ServiceSpec, UpdateOrder};
+use crate::random::Random;
+use crate::round::{Heard, Rounds};
+use crate::testing::{World, ingress, service_id, spec};
+use crate::verdict::{self, Aim, Goal};
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// A service `web` behind a route, whose agents obey at once.
+///
+/// An image is `PERCENT` or `PERCENT/SECONDS`: the share of requests that fail, after a warm-up in which all do.
+struct Site {
+    world: World,
+    rounds: Rounds,
+    random: Random,
+    /// Requests per second.
+    rate: u64,
+    /// Whether every request fails, as without the database.
+    is_cut_off: bool,
+    ticks: u64,
+    sent: usize,
+}
+
+impl Site {
+    fn new(replicas: u32, image: &str, rate: u64, edit: impl FnOnce(&mut ServiceSpec)) -> Self {
+        let mut web = spec("web", replicas);
+        image.clone_into(&mut web.task.containers[0].image);
+        web.ports = vec![ingress(80, 80)];
+        web.ports[0].options.route = Some(PortRoute::default());
+        web.update.order = Some(UpdateOrder::StopFirst);
+        edit(&mut web);
+        let mut site = Self {
+            world: World::new(2),
+            rounds: Rounds::default(),
+            random: Random::new(1),
+            rate,
+            is_cut_off: false,
+            ticks: 0,
+            sent: 0,
+        };
+        site.world.create(1, web);
+        site.run(12);
+        site
+    }
+
+    fn service(&self) -> &Service {
+        self.world.state.service(&service_id(1)).unwrap()
+    }
+
+    fn start(&mut self, image: &str) {
+        self.world.update(1, |spec| {
+            image.clone_into(&mut spec.task.containers[0].image);
+        });
+    }
+
+    /// The end of an update to an image, and its duration in seconds.
+    fn deploy(&mut self, image: &str) -> (UpdateState, u64) {
+        self.start(image);
+        self.finish()
+    }
+
+    fn finish(&mut self) -> (UpdateState, u64) {
+        let began = self.world.now;
+        for _ in 0..1000 {
+            self.tick();
+            let status = self.service().update_status.as_ref().unwrap();
+            if !status.is_active() {
+                return (status.state, self.world.now.since(began).as_secs());
+            }
+        }
+        panic!("the update does not end");
+    }
+
+    fn run(&mut self, seconds: u64) {
+        (0..2 * seconds).for_each(|_| self.tick());
+    }
+
+    fn tick(&mut self) {
+        let heard = Heard {
+            requests: self.request(),
+            ..Heard::default()
+        };
+        let (state, now) = (&self.world.state, self.world.now);
+        let decisions = self.rounds.decide(state, heard, now, self.ticks);
+        if !decisions.is_empty() {
+            self.world.propose(decisions);
+        }
+        let tasks = self.world.state.tasks().filter(|task| task.is_live());
+        for task in tasks.cloned().collect::<Vec<_>>() {
+            let next = match task.desired {
+                _ if task.node.is_none() => continue,
+                _ if task.is_member() => task.desired,
+                _ => {
+                    let (id, desired) = (task.id.clone(), TaskState::Shutdown);
+                    self.world.ok(Command::SetDesired { id, desired });
+                    desired
+                }
+            };
+            if task.status.state < next {
+                self.world.report(&task.id, next);
+            }
+        }
+        self.world.pass(TICK);
+    }
+
+    fn request(&mut self) -> BTreeMap<TaskId, RequestTotals> {
+        self.ticks += 1;
+        let count = self.rate * self.ticks / 2 - self.rate * (self.ticks - 1) / 2;
+        let serving = self.world.state.tasks();
+        let serving = Vec::from_iter(serving.filter(|task| task.is_member() && task.is_healthy()));
+        let mut all = BTreeMap::<TaskId, RequestTotals>::new();
+        for _ in (0..count).filter(|_| !serving.is_empty()) {
+            self.sent += 1;
+            let task = serving[self.sent % serving.len()];
+            let image = task.spec.containers[0].image.trim_start_matches('v');
+            let (percent, warm_up) = image.split_once('/').unwrap_or((image, "0"));
+            let fails = self.is_cut_off
+                || self.world.now.since(task.status.at).as_secs() < warm_up.parse().unwrap()
+                || self.random.next_u64() % 100 < percent.parse().unwrap();
+            all.entry(task.id.clone()).or_default().add(RequestTotals {
+                requests: 1,
+                errors: fails.into(),
+            });
+        }
+        all
+    }
+
+    /// The images of the running tasks, sorted.
+    fn images(&self) -> String {
+        let tasks = self.world.members();
+        let running = tasks.iter().filter(|task| task.is_healthy());
+        let mut images = Vec::from_iter(running.map(|task| task.spec.containers[0].image.as_str()));
+        images.sort_unstable();
+        images.join(" ")
+    }
+
+    fn word(&self) -> Word {
+        let state = &self.world.state;
+        condition::of(self.service(), state.tasks(), state.nodes(), self.world.now).word
+    }
+}
+
+fn start_first(spec: &mut ServiceSpec) {
+    spec.update.order = Some(UpdateOrder::StartFirst);
+}
+
+#[test]
+fn a_broken_version_gets_one_slot_and_the_failure_action() {
+    let rolls_back = |spec: &mut ServiceSpec| {
+        spec.update.failure_action = Some(FailureAction::Rollback);
+    };
+    let goes_on =
+        |spec: &mut ServiceSpec| spec.update.failure_action = Some(FailureAction::Continue);
+    let unchecked = |spec: &mut ServiceSpec| spec.release.fail_on_5xx = Some(false);
+    let cases: [(fn(&mut ServiceSpec), _, _); 5] = [
+        (|_| (), UpdateState::Paused, "0 0 100"),
+        (start_first, UpdateState::Paused, "0 0 0"),
+        (rolls_back, UpdateState::RollbackCompleted, "0 0 0"),
+        (goes_on, UpdateState::Completed, "100 100 100"),
+        (unchecked, UpdateState::Completed, "100 100 100"),
+    ];
+    for (edit, expected, images) in cases {
+        let mut site = Site::new(3, "0", 30, edit);
+        assert_eq!(site.deploy("100").0, expected);
+        site.run(3);
+        assert_eq!(site.images(), images, "{expected}");
+    }
+}
+
+#[test]
+fn a_broken_version_fails_at_any_rate_that_gives_a_sample() {
+    for (replicas, rate, image) in [
+        (1, 2, "100"),
+        (10, 10, "100"),
+        (1, 50, "70"),
+        (3, 900, "55"),
+    ] {
+        let mut site = Site::new(replicas, "5", rate, |_| ());
+        let case = (replicas, rate, image);
+        assert_eq!(site.deploy(image).0, UpdateState::Paused, "{case:?}");
+    }
+}
+
+#[test]
+fn nineteen_failed_requests_prove_nothing() {
+    for (count, expected) in [(19, UpdateState::Completed), (20, UpdateState::Paused)] {
+        let mut site = Site::new(1, "0", 0, |_| ());
+        site.start("100");
+        site.run(4);
+        site.rate = 2 * count;
+        site.tick();
+        site.rate = 0;
+        assert_eq!(site.finish().0, expected);
+    }
+}
+
+#[test]
+fn a_healthy_update_takes_as_long_as_without_requests() {
+    for edit in [|_: &mut ServiceSpec| (), start_first] {
+        let durations = [0, 100].map(|rate| Site::new(4, "0", rate, edit).deploy("v0"));
+        assert_eq!(durations[0], durations[1]);
+        assert_eq!(durations[0].0, UpdateState::Completed);
+    }
+}
+
+#[test]
+fn a_version_that_was_bad_before_excuses_the_next() {
+    for (old, expected) in [("7", UpdateState::Paused), ("13", UpdateState::Completed)] {
+        assert_eq!(Site::new(2, old, 500, |_| ()).deploy("100").0, expected);
+    }
+}
+
+#[test]
+fn an_outage_of_both_versions_fails_no_update() {
+    let mut site = Site::new(6, "0", 60, |spec| spec.update.delay = Some(KEPT / 3));
+    site.start("v0");
+    site.run(45);
+    site.is_cut_off = true;
+    site.run(40);
+    site.is_cut_off = false;
+    assert_eq!(site.finish().0, UpdateState::Completed);
+}
+
+#[test]
+fn a_rejected_version_fails_again_and_excuses_no_other() {
+    let mut site = Site::new(1, "0", 10, |_| ());
+    assert_eq!(site.deploy("100").0, UpdateState::Paused);
+    let goal = Goal {
+        aim: Aim::Update,
+        since: site.world.now,
+        earlier_update: None,
+        patience: verdict::PATIENCE,
+    };
+    let report = verdict::judge(&site.world.state, &service_id(1), &goal, site.world.now);
+    assert_eq!(
+        report
+            .failure()
+            .unwrap()
+            .reason
+            .split_once(" from the old")
+            .unwrap()
+            .0,
+        "service web is down: to get it back, run `swarmlet service rollback web`. Cause: service update paused: \
+         update paused due to failed requests: 100 of 100 got 5xx or an invalid answer from the new version, and 0 of 125"
+    );
+    site.rate = 0;
+    site.run(300);
+    assert_eq!(site.deploy("100"), (UpdateState::Paused, 30));
+    site.rate = 10;
+    site.rounds = Rounds::default();
+    assert_eq!(site.deploy("100").0, UpdateState::Paused);
+    assert_eq!(site.deploy("v100").0, UpdateState::Paused);
+    let (state, seconds) = site.deploy("v0");
+    assert!(state == UpdateState::Completed && seconds < 10, "{seconds}");
+    assert_eq!(site.service().failed_requests, FailedRequests::default());
+}
+
+#[test]
+fn a_paused_update_continues_once_its_cause_is_gone() {
+    let mut site = Site::new(1, "0", 10, |_| ());
+    assert_eq!(site.deploy("0/45").0, UpdateState::Paused);
+    site.run(20);
+    assert_eq!(site.deploy("0/45"), (UpdateState::Completed, 0));
+}
+
+#[test]
+fn a_new_leader_reaches_the_same_verdict() {
+    let mut site = Site::new(2, "0", 20, start_first);
+    site.start("100");
+    site.run(20);
+    site.rounds = Rounds::default();
+    assert_eq!(site.finish().0, UpdateState::Paused);
+}
+
+#[test]
+fn an_outage_is_a_finding_until_requests_succeed() {
+    let mut site = Site::new(2, "30", 100, |_| ());
+    let outages = |site: &Site| {
+        let found = findings::all(&site.world.state, site.world.now).into_iter();
+        let shown = found.filter(|finding| finding.level == FindingLevel::Warning);
+        Vec::from_iter(shown.map(|finding| (finding.kind, finding.is_outage)))
+    };
+    assert_eq!((site.word(), outages(&site)), (Word::Running, vec![]));
+    site.is_cut_off = true;
+    site.run(6);
+    let expected = (Word::Failing, vec![("service-failing".to_owned(), true)]);
+    assert_eq!((site.word(), outages(&site)), expected);
+    (site.rate, site.is_cut_off) = (0, false);
+    site.rounds = Rounds::default();
+    site.run(600);
+    assert_eq!((site.word(), outages(&site)), expected);
+    site.rate = 100;
+    site.run(3);
+    assert_eq!((site.word(), outages(&site)), (Word::Running, vec![]));
+}
+
+#[test]
+fn counters_that_start_again_lose_no_request() {
+    let totals = |requests, errors| RequestTotals { requests, errors };
+    assert_eq!(totals(30, 4).since(totals(20, 1)), totals(10, 3));
+    assert_eq!(totals(3, 1).since(totals(20, 1)), totals(3, 1));
+}
+
+/// Updates between versions with up to 9 % of errors, and a warm-up of up to 25 s in which every request fails.
+fn failures_among_healthy_updates(count: u64) -> u64 {
+    let fails = |seed: &u64| {
+        let mut random = Random::new(*seed);
+        let mut draw = |values: &[u64]| values[(random.next_u64() % values.len() as u64) as usize];
+        let (percent, warm_up) = (draw(&[0, 1, 5, 9]), draw(&[0, 1, 3, 8, 15, 25]));
+        let (replicas, rate) = (draw(&[1, 2, 3, 6]), draw(&[1, 3, 10, 100]));
+        let edit = [|_: &mut ServiceSpec| (), start_first][usize::from(seed.is_multiple_of(2))];
+        let mut site = Site::new(replicas as u32, &percent.to_string(), rate, edit);
+        site.random = random;
+        let fails = site.deploy(&format!("v{percent}/{warm_up}")).0 != UpdateState::Completed;
+        if fails {
+            println!(
+                "seed {seed}: {percent} %, {warm_up} s, {replicas} tasks, {rate} requests a second"
+            );
+        }
+        fails
+    };
+    (0..count).filter(fails).count() as u64
+}
+
+#[test]
+fn healthy_updates_complete_even_with_a_warm_up() {
+    assert_eq!(failures_among_healthy_updates(100), 0);
+}
+
+#[test]
+fn slow_under_a_thousandth_of_healthy_updates_fail() {
+    let failures = failures_among_healthy_updates(10_000);
+    println!("{failures} of 10,000 healthy updates failed");
+    assert!(failures < 10);
+}
