@@ -10,7 +10,9 @@ use futures_util::future::BoxFuture;
 use swarmlet_core::endpoints::{
     Endpoint, EndpointState, Https, KernelKey, ListenAddress, Split, Table,
 };
-use swarmlet_core::model::{LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, TaskId};
+use swarmlet_core::model::{
+    LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, RequestTotals, TaskId,
+};
 use swarmlet_core::release::Counted;
 use swarmlet_core::usage::Traffic;
 use swarmlet_proto::v1;
@@ -36,6 +38,11 @@ pub trait TableSink: Send + Sync {
 
     /// The clients of each service since the balancer's start; `None` if the balancer does not tell.
     fn traffic(&self) -> BoxFuture<'_, Option<BTreeMap<String, Traffic>>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// The HTTP requests of each task since the balancer's start; `None` if the balancer does not tell.
+    fn task_requests(&self) -> BoxFuture<'_, Option<BTreeMap<TaskId, RequestTotals>>> {
         Box::pin(std::future::ready(None))
     }
 

@@ -14,6 +14,7 @@ mod farewell;
 mod link;
 mod order;
 mod receive;
+mod requests;
 mod rewind;
 mod serve;
 mod volumes;
@@ -41,6 +42,7 @@ use self::description::{describe_network, redescribe};
 pub(crate) use self::farewell::Farewell;
 use self::link::{Link, SessionError};
 use self::order::{BACKOFF, jittered, order};
+use self::requests::send_requests;
 use self::serve::{send_heartbeats, send_usage};
 use self::volumes::send_volumes;
 use crate::bulk::Carrier;
@@ -250,6 +252,7 @@ impl Session {
                     self.statuses.clone(),
                     &farewell,
                 );
+                let sink = self.sink.clone();
                 self.volumes.send_replace(volumes::Wanted::default());
                 let listing = send_volumes(
                     &link,
@@ -262,6 +265,7 @@ impl Session {
                     ended = self.serve(&link, inbound) => ended,
                     ended = describing => ended,
                     ended = measuring => ended,
+                    ended = send_requests(&link, sink.as_ref(), &farewell) => ended,
                     ended = send_heartbeats(&link, heartbeat, &farewell) => ended,
                 }
             }

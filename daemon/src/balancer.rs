@@ -64,6 +64,7 @@ use futures_util::future::BoxFuture;
 use swarmlet_agent::network::{HostNetwork, NoNetwork};
 use swarmlet_agent::runtime::log::{LogLine, LogQuery};
 use swarmlet_agent::{Alarm, Duty, RoutedTable, SinkError, SinkReport, TableSink};
+use swarmlet_core::model::{RequestTotals, TaskId};
 use swarmlet_core::usage::Traffic;
 use swarmlet_lb::status::{KernelPathStatus, PortError, Status};
 use swarmlet_proto::identity::Identity;
@@ -304,6 +305,10 @@ impl TableSink for Balancer {
 
     fn traffic(&self) -> BoxFuture<'_, Option<BTreeMap<String, Traffic>>> {
         Box::pin(clients::traffic(&self.control, self.kernel_path()))
+    }
+
+    fn task_requests(&self) -> BoxFuture<'_, Option<BTreeMap<TaskId, RequestTotals>>> {
+        Box::pin(clients::task_requests(&self.control))
     }
 
     fn requests(

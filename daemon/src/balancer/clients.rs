@@ -5,9 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use swarmlet_agent::runtime::log::{LogLine, LogQuery, LogStream};
+use swarmlet_core::model::{RequestTotals, TaskId};
 use swarmlet_core::usage::Traffic;
 use swarmlet_lb::control::{Client, ClientError};
-use swarmlet_lb::status::{KernelPathStatus, RequestCounts, RequestQuery};
+use swarmlet_lb::status::{
+    EndpointRequests, KernelPathStatus, RequestCounts, RequestQuery, Served,
+};
 use swarmlet_proto::v1;
 
 /// The report of the tasks' CPU use waits for the answer.
@@ -17,11 +20,8 @@ pub(super) async fn traffic(
     control: &Path,
     kernel_path: Option<KernelPathStatus>,
 ) -> Option<BTreeMap<String, Traffic>> {
-    let asked = tokio::time::timeout(PATIENCE, async {
-        Client::connect(control).await?.served().await
-    });
     let mut services: BTreeMap<String, Traffic> = BTreeMap::new();
-    for served in asked.await.ok()?.ok()? {
+    for served in served(control).await? {
         // Requests above the last bound count as a minute.
         let bounds = RequestCounts::BOUNDS_US.into_iter().chain([60_000_000]);
         services.entry(served.service).or_default().add(&Traffic {
@@ -38,6 +38,25 @@ pub(super) async fn traffic(
         services.entry(listener.service).or_default().requests += listener.traffic.connections;
     }
     Some(services)
+}
+
+pub(super) async fn task_requests(control: &Path) -> Option<BTreeMap<TaskId, RequestTotals>> {
+    let mut tasks: BTreeMap<TaskId, RequestTotals> = BTreeMap::new();
+    let listeners = served(control).await?.into_iter();
+    for (id, EndpointRequests { requests, errors }) in listeners.flat_map(|served| served.endpoints)
+    {
+        // A task with several routes has several endpoints.
+        if let Ok(task) = TaskId::parse(&id) {
+            let totals = tasks.entry(task).or_default();
+            totals.add(RequestTotals { requests, errors });
+        }
+    }
+    Some(tasks)
+}
+
+async fn served(control: &Path) -> Option<Vec<Served>> {
+    let asked = async { Client::connect(control).await?.served().await };
+    tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()
 }
 
 pub(super) async fn requests(
