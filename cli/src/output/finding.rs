@@ -48,6 +48,9 @@ pub(crate) struct Finding {
     /// Whether it is about another node or the whole cluster, so that other hosts find it as well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) elsewhere: bool,
+    /// Whether clients of a service get no useful answer now. It does not change the exit code.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) outage: bool,
 }
 
 impl Finding {
@@ -85,6 +88,14 @@ impl Finding {
         lines.filter_map(Result::ok).collect()
     }
 
+    /// A problem keeps its name, because it decides the exit code.
+    fn label(&self) -> &'static str {
+        match self.level {
+            Level::Warning if self.outage => "outage",
+            level => level.name(),
+        }
+    }
+
     fn new(
         level: Level,
         subject: &'static str,
@@ -94,6 +105,7 @@ impl Finding {
         Self {
             host: None,
             elsewhere: false,
+            outage: false,
             level,
             subject: subject.to_owned(),
             found: found.into(),
@@ -109,7 +121,7 @@ impl Finding {
 pub(crate) fn report(findings: &[Finding], format: Format) -> Result<ExitCode> {
     match format {
         Format::Json => {
-            for finding in findings {
+            for finding in outages_first(findings) {
                 print(&(serde_json::to_string(finding)? + "\n"))?;
             }
         }
@@ -129,20 +141,40 @@ pub(crate) fn table(findings: &[Finding]) -> String {
     let first = usize::from(findings.iter().all(|found| found.host.is_none()));
     let mut rows = Vec::new();
     let mut add = |cells: [&str; 4]| rows.push(cells.map(str::to_owned)[first..].to_vec());
-    for finding in findings {
+    for finding in outages_first(findings) {
         let host = finding.host.as_deref().unwrap_or_default();
-        add([host, finding.level.name(), &finding.subject, &finding.found]);
+        add([host, finding.label(), &finding.subject, &finding.found]);
         if !finding.remedy.is_empty() {
             add(["", "", "", &format!("-> {}", finding.remedy)]);
         }
     }
-    let count = |level| findings.iter().filter(|found| found.level == level).count();
+    let count = |label| {
+        findings
+            .iter()
+            .filter(|found| found.label() == label)
+            .count()
+    };
+    let outages = match count("outage") {
+        0 => String::new(),
+        outages => counted(outages, "outage") + ", ",
+    };
     format!(
-        "{}\n{}, {}\n",
+        "{}\n{outages}{}, {}\n",
         columns(&["HOST", "", "CHECK", "FOUND"][first..], &rows),
-        counted(count(Level::Problem), "problem"),
-        counted(count(Level::Warning), "warning")
+        counted(count("problem"), "problem"),
+        counted(count("warning"), "warning")
     )
+}
+
+/// Moves the outages before the first finding that has not passed.
+fn outages_first(findings: &[Finding]) -> Vec<&Finding> {
+    let mut all = Vec::from_iter(findings);
+    let passed = all
+        .iter()
+        .take_while(|found| found.level == Level::Ok)
+        .count();
+    all[passed..].sort_by_key(|found| !found.outage);
+    all
 }
 
 #[cfg(test)]
@@ -161,6 +193,25 @@ mod tests {
              ok        disk    10 GiB free\n\
              problem   clock   5 s behind\n                  \
              -> set it\n\n1 problem, 0 warnings\n"
+        );
+    }
+
+    #[test]
+    fn an_outage_stands_above_warnings() {
+        let findings = [
+            Finding::ok("disk", "free"),
+            Finding::warning("backups", "none", ""),
+            Finding {
+                outage: true,
+                ..Finding::warning("web", "failing", "")
+            },
+        ];
+        assert_eq!(
+            table(&findings),
+            "          CHECK     FOUND\n\
+             ok        disk      free\n\
+             outage    web       failing\n\
+             warning   backups   none\n\n1 outage, 0 problems, 1 warning\n"
         );
     }
 }

@@ -108,8 +108,13 @@ impl Model {
         self.trouble = None;
         let problems = super::problems::all(&lists)
             .into_iter()
-            .filter(|it| it.service.is_none());
-        self.problems = problems.map(|it| (it.text, it.level)).collect();
+            .filter(|problem| problem.is_outage || problem.service.is_none());
+        self.problems = problems
+            .map(|problem| {
+                let label = if problem.is_outage { "outage: " } else { "" };
+                (format!("{label}{}", problem.text), problem.level)
+            })
+            .collect();
         self.services = services::lines(&lists, self.now);
         self.hosts = hosts::columns(&lists.nodes, &lists.tasks, self.now);
         self.first_host = self.first_host.min(self.hosts.len().saturating_sub(1));

@@ -10,6 +10,8 @@ use super::model::Level;
 pub(crate) struct Problem {
     /// [`Level::Busy`] for a deployment that still runs.
     pub(crate) level: Level,
+    /// Whether clients of a service get no useful answer now.
+    pub(crate) is_outage: bool,
     pub(crate) text: String,
     /// It may be empty.
     pub(crate) remedy: String,
@@ -26,6 +28,7 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
             .filter(move |it| it.level() == level)
             .map(|it| Problem {
                 level: Level::Bad,
+                is_outage: it.is_outage,
                 text: it.text.clone(),
                 remedy: it.remedy.clone(),
                 service: (it.check == "services")
@@ -59,6 +62,7 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
         };
         Some(Problem {
             level,
+            is_outage: false,
             text,
             remedy,
             service: None,
@@ -69,6 +73,6 @@ pub(crate) fn all(lists: &Lists) -> Vec<Problem> {
             .chain(stacks)
             .chain(findings(FindingLevel::Warning)),
     );
-    all.sort_by_key(|it| it.level);
+    all.sort_by_key(|problem| (!problem.is_outage, problem.level));
     all
 }

@@ -62,14 +62,21 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
             );
             problems.push(Problem {
                 level: line.level,
+                is_outage: false,
                 text,
                 remedy,
                 service: Some(line.name.clone()),
             });
         }
     }
-    problems.sort_by_key(|it| it.level);
+    problems.sort_by_key(|problem| (!problem.is_outage, problem.level));
+    let outages = problems.iter().filter(|problem| problem.is_outage).count();
     let (level, headline) = match problems.iter().filter(|it| it.level == Level::Bad).count() {
+        count if outages > 0 => {
+            let others = (count > outages).then(|| counted(count - outages, "other problem"));
+            let parts = [counted(outages, "outage")].into_iter().chain(others);
+            (Level::Bad, Vec::from_iter(parts).join(", "))
+        }
         0 if view.trouble.is_some() => (Level::Busy, "The current state is unknown".to_owned()),
         0 if problems.is_empty() => (Level::Good, "Everything is running".to_owned()),
         0 => (
@@ -84,6 +91,7 @@ fn verdict(view: &View<'_>, lines: &[ServiceLine]) -> Markup {
             p.quiet { (summary(&view.data.lists)) }
             @for problem in &problems {
                 div.card.problem.(class(problem.level)) {
+                    @if problem.is_outage { strong { "Outage: " } }
                     @if let Some(name) = &problem.service {
                         a href={ "services/" (name) } { (name) } ": "
                         (problem.text.split_once(": ").map_or("", |(_, cause)| cause))

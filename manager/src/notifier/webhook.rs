@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use hyper::{Method, Request, Response, Uri};
 use serde_json::{Value, json};
+use swarmlet_core::findings::is_outage_kind;
 use swarmlet_core::model::{Content, Incident, cut, printable};
 use swarmlet_core::notifications::{MAX_LISTED, Message};
 use swarmlet_http_client::HttpClient;
@@ -54,7 +55,8 @@ pub(super) fn parse(flag: &str, url: &[u8]) -> Result<Uri, String> {
 
 /// The body of a message about incidents.
 pub(super) fn body(cluster: &str, message: &Message) -> Value {
-    let (failed, resolved) = (&message.incidents, &message.resolved);
+    let (mut failed, resolved) = (message.incidents.clone(), &message.resolved);
+    failed.sort_by_key(|incident| !is_outage_kind(&incident.kind));
     let line = |incident: &Incident| match incident.untold {
         0 | 1 => incident.text.clone(),
         count => format!("{} ({count} times, last at {})", incident.text, incident.at),
@@ -76,7 +78,22 @@ pub(super) fn body(cluster: &str, message: &Message) -> Value {
             message.lost
         ));
     }
-    let incident = |it: &Incident| json!({"kind": it.kind, "subject": it.subject, "message": it.text, "time": it.at, "count": it.untold});
+    let incident = |incident: &Incident| {
+        let Incident {
+            kind,
+            subject,
+            text,
+            at,
+            untold,
+            ..
+        } = incident;
+        let mut listed =
+            json!({"kind": kind, "subject": subject, "message": text, "time": at, "count": untold});
+        if is_outage_kind(kind) {
+            listed["outage"] = json!(true);
+        }
+        listed
+    };
     let mut listed = fitting(failed.iter().chain(resolved).map(incident), MAX_LISTS_BYTES);
     let mut body = envelope(cluster, &lines);
     body["omitted"] = json!(all - listed.len());

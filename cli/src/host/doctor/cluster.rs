@@ -46,6 +46,7 @@ pub(super) fn shown(found: findings::Finding, own: Option<&NodeId>) -> Option<Fi
             FindingLevel::Problem => Level::Problem,
         },
         elsewhere: found.node.is_none_or(|node| own != Some(&node)),
+        outage: found.is_outage,
         subject: found.check,
         found: found.text,
         remedy: found.remedy,
