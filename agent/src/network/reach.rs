@@ -7,6 +7,9 @@
 //! ```text
 //! closed ──a connect succeeds──> answers ──connects are refused for 5 s──> closed
 //! ```
+//!
+//! A port that has closed again *comes and goes*, and no update asks for it. So does a port next to a closed one, until it
+//! has been open for a while: programs that open ports on request take them from a range.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -33,6 +36,12 @@ const CONFIRM: Duration = Duration::from_secs(10);
 
 /// A program that reopens its port, for example to reload its configuration, needs less time.
 const CLOSED_AFTER: Duration = Duration::from_secs(5);
+
+/// A port that is refused for a shorter time still counts as kept open.
+const REOPENED_WITHIN: Duration = Duration::from_secs(1);
+
+/// A port that is opened for one client waits less long for that client.
+const ON_REQUEST: Duration = Duration::from_secs(10);
 
 /// Most programs open all their ports within this time, and then need no report about their other sockets.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(1);
@@ -75,6 +84,8 @@ pub(super) struct Prober {
     reported: Option<Probed>,
     pace: Pace,
     started: Instant,
+    /// How long it took until a target answered.
+    first_answer: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -83,6 +94,9 @@ struct Port {
     /// `None` until the first connect, if nothing was reported before.
     answers: Option<bool>,
     is_listed: bool,
+    /// `None` if it has not opened since the daemon's start.
+    opened_at: Option<Instant>,
+    has_closed: bool,
     refused_since: Option<Instant>,
     next_try: Instant,
     pause: Duration,
@@ -97,12 +111,22 @@ impl Prober {
                 .as_ref()
                 .map(|probed| !probed.closed.contains(&target.port)),
             is_listed: false,
+            opened_at: None,
+            has_closed: reported
+                .iter()
+                .any(|probed| probed.intermittent.contains(&target.port)),
             refused_since: None,
             next_try: now,
             pause: RETRY.0,
         };
+        let ports: Vec<Port> = targets.iter().map(port).collect();
+        let has_answered = ports.iter().any(|port| port.is_fine() || port.has_closed);
         Self {
-            ports: targets.iter().map(port).collect(),
+            ports,
+            first_answer: reported
+                .as_ref()
+                .filter(|_| has_answered)
+                .map(|probed| probed.first_answer),
             reported,
             pace: Pace::default(),
             started: now,
@@ -147,7 +171,17 @@ impl Prober {
         // A deployment waits for this. It needs no limit, because a port opens only as often as it was reported closed.
         let has_opened = |before: &Probed| before.closed.iter().any(|port| !closed.contains(port));
         let is_urgent = self.reported.as_ref().is_none_or(has_opened);
-        let probed = Some(Probed { closed, sockets });
+        if self.ports.iter().any(Port::is_fine) {
+            let seconds = now.duration_since(self.started).as_secs();
+            self.first_answer
+                .get_or_insert(Duration::from_secs(seconds));
+        }
+        let probed = Some(Probed {
+            closed,
+            sockets,
+            intermittent: self.intermittent(now),
+            first_answer: self.first_answer.unwrap_or_default(),
+        });
         if probed == self.reported || !(is_urgent || self.pace.admits(now)) {
             return None;
         }
@@ -158,6 +192,21 @@ impl Prober {
     fn closed(&self) -> impl Iterator<Item = &Target> {
         let closed = self.ports.iter().filter(|port| port.answers == Some(false));
         closed.map(|port| &port.target)
+    }
+
+    /// The targets that come and go.
+    fn intermittent(&self, now: Instant) -> Vec<u16> {
+        let comes_and_goes = |&(index, port): &(usize, &Port)| {
+            let is_closed_neighbour = |other: &Port| {
+                other.target.port.abs_diff(port.target.port) == 1
+                    && (other.has_closed || other.answers == Some(false))
+            };
+            let is_young = port.opened_at.is_some_and(|at| now < at + ON_REQUEST);
+            let mut near = self.ports.iter().skip(index.saturating_sub(1)).take(3);
+            port.has_closed || (is_young && near.any(is_closed_neighbour))
+        };
+        let ports = self.ports.iter().enumerate().filter(comes_and_goes);
+        ports.map(|(_, port)| port.target.port).collect()
     }
 
     /// The positions of the ports to try now, those that have waited longest first.
@@ -198,7 +247,9 @@ impl Port {
 
     fn record(&mut self, result: &io::Result<()>, now: Instant) {
         let Err(error) = result else {
-            self.answers = Some(true);
+            if self.answers.replace(true) != Some(true) {
+                self.opened_at = Some(now);
+            }
             self.refused_since = None;
             self.pause = RETRY.0;
             self.next_try = now + CONFIRM;
@@ -207,6 +258,8 @@ impl Port {
         // Other errors, such as a full queue of a busy program, do not show that the port was closed.
         let is_refused = error.kind() == io::ErrorKind::ConnectionRefused;
         let since = is_refused.then(|| *self.refused_since.get_or_insert(now));
+        self.has_closed |=
+            self.answers == Some(true) && since.is_some_and(|since| now >= since + REOPENED_WITHIN);
         if self.answers.is_none() || since.is_some_and(|since| now >= since + CLOSED_AFTER) {
             self.answers = Some(false);
         }

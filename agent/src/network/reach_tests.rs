@@ -21,7 +21,7 @@ fn target(port: u16) -> Target {
 fn closed(ports: &[u16]) -> Option<Probed> {
     Some(Probed {
         closed: ports.to_vec(),
-        sockets: Vec::new(),
+        ..Probed::default()
     })
 }
 
@@ -52,8 +52,15 @@ fn play(
             port.record(&result, now);
         }
         let sockets = listed.filter(|_| prober.wants_sockets(now));
-        if let Some(Probed { closed, sockets }) = prober.report(sockets, now) {
-            reports.push(format!("{ms}: {closed:?} {sockets:?}"));
+        if let Some(probed) = prober.report(sockets, now) {
+            let mut parts = vec![format!("{ms}: {:?} {:?}", probed.closed, probed.sockets)];
+            if !probed.intermittent.is_empty() {
+                parts.push(format!("intermittent {:?}", probed.intermittent));
+            }
+            if !probed.first_answer.is_zero() {
+                parts.push(format!("after {:?}", probed.first_answer));
+            }
+            reports.push(parts.join(" "));
         }
     }
     (reports, accepted)
@@ -69,7 +76,7 @@ fn check(before: Option<Probed>, open: &[Open], expected: &[&str], connects: usi
 #[test]
 fn a_port_that_opens_costs_one_connect_and_one_report() {
     let open = [("0.0.0.0:8080", 40_200..END)];
-    check(closed(&[8080]), &open, &["40200: [] []"], 1);
+    check(closed(&[8080]), &open, &["40200: [] [] after 40s"], 1);
 }
 
 #[test]
@@ -85,10 +92,34 @@ fn a_closed_port_is_explained_once() {
 #[test]
 fn a_port_is_closed_again_only_for_good() {
     let reload = [("[::]:8080", 0..10_000), ("[::]:8080", 14_000..END)];
-    check(closed(&[8080]), &reload, &["0: [] []"], 2);
+    let expected = ["0: [] []", "11400: [] [] intermittent [8080]"];
+    check(closed(&[8080]), &reload, &expected, 2);
     let gone = [("[::]:8080", 0..10_000), ("[::]:8080", 60_000..END)];
-    let expected = ["0: [] []", "15000: [8080] []", "60000: [] []"];
+    let expected = [
+        "0: [] []",
+        "11400: [] [] intermittent [8080]",
+        "15000: [8080] [] intermittent [8080]",
+        "60000: [] [] intermittent [8080]",
+    ];
     check(closed(&[8080]), &gone, &expected, 2);
+}
+
+#[test]
+fn a_port_that_is_reopened_at_once_was_kept_open() {
+    let reload = [("[::]:8080", 0..10_000), ("[::]:8080", 10_800..END)];
+    check(closed(&[8080]), &reload, &["0: [] []"], 2);
+}
+
+#[test]
+fn a_port_next_to_a_closed_one_must_stay_open_for_a_while() {
+    let targets = [21, 31_000, 31_001];
+    let open = [("0.0.0.0:21", 0..END), ("0.0.0.0:31001", 0..END)];
+    let (reports, _) = play(&targets, closed(&targets), &open, true);
+    assert_eq!(reports[0], "0: [31000] [] intermittent [31001]");
+    assert_eq!(
+        reports.last().unwrap(),
+        "10000: [31000] [0.0.0.0:21, 0.0.0.0:31001]"
+    );
 }
 
 #[test]
@@ -100,6 +131,8 @@ fn a_restart_or_an_upgrade_of_the_daemon_closes_no_port() {
     let explained = Probed {
         closed: vec![8080],
         sockets: vec!["0.0.0.0:80".parse().unwrap()],
+        intermittent: vec![8080],
+        first_answer: Duration::from_secs(7),
     };
     check(Some(explained), &[("0.0.0.0:80", 0..END)], &[], 0);
 }
@@ -108,7 +141,14 @@ fn a_restart_or_an_upgrade_of_the_daemon_closes_no_port() {
 fn without_a_list_of_sockets_connects_are_enough() {
     let open = [("0.0.0.0:8080", 1000..30_000)];
     let (reports, accepted) = play(&[8080], closed(&[8080]), &open, false);
-    assert_eq!(reports, ["1400: [] []", "36400: [8080] []"]);
+    assert_eq!(
+        reports,
+        [
+            "1400: [] [] after 1s",
+            "32800: [] [] intermittent [8080] after 1s",
+            "36400: [8080] [] intermittent [8080] after 1s"
+        ]
+    );
     assert_eq!(accepted, 3);
 }
 
@@ -119,7 +159,7 @@ fn changing_sockets_are_reported_rarely_and_delay_no_answer() {
     open.push(("0.0.0.0:8080", 100_200..END));
     let (reports, _) = play(&[8080], closed(&[8080]), &open, true);
     assert!(reports.len() < 12, "{reports:?}");
-    assert_eq!(reports.last().unwrap(), "100200: [] []");
+    assert_eq!(reports.last().unwrap(), "100200: [] [] after 100s");
 }
 
 #[test]

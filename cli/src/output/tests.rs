@@ -282,6 +282,7 @@ fn objects_are_shown_to_people() {
         failures: 1,
         failed_task: None,
         release: None,
+        kept_ports: Vec::new(),
     });
     ng.spec.ports[0].proxy_protocol = Some(ProxyProtocol::V2);
     ng.spec.ports[0].options.accept_proxy = vec!["10.0.0.0/8".parse().unwrap()];

@@ -116,6 +116,7 @@ fn cluster() -> Lists {
         failures: 0,
         failed_task: None,
         release: None,
+        kept_ports: Vec::new(),
     });
     let mut web = service(3, "web", 3);
     web.created_at = Timestamp(2);

@@ -79,7 +79,19 @@ pub(super) fn deploy(
 pub(super) fn hasten(state: &mut State, change: Change, id: &ServiceId) -> Outcome {
     let changed = stop_waiting(state, change, id)?;
     release::skip(state, change, id);
+    let service = find(state, id)?;
+    if service.version == change.index {
+        let kept_ports = rules::kept_ports::unopened(state, service, &service.spec.ports);
+        set_kept_ports(state, id, kept_ports);
+    }
     Ok(changed)
+}
+
+fn set_kept_ports(state: &mut State, id: &ServiceId, kept_ports: Vec<u16>) {
+    let service = state.service_mut(id);
+    if let Some(status) = service.and_then(|service| service.update_status.as_mut()) {
+        status.kept_ports = kept_ports;
+    }
 }
 
 /// Whether a change only asks a job with triggers for a run.
@@ -166,6 +178,10 @@ fn change_spec(
     let completed = completed.then(|| Box::new(service.spec.clone()));
     let before = (service.spec.is_triggered() || spec.is_triggered()).then(|| service.clone());
     let former_ports = rules::handover::former_ports(state, Some(service), &spec.ports);
+    let kept_ports = begun.map(|reached| match reached {
+        UpdateState::RollbackStarted => rules::kept_ports::unopened(state, service, &spec.ports),
+        _ => rules::kept_ports::for_update(state, service, &spec.ports, change.at),
+    });
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
@@ -189,7 +205,7 @@ fn change_spec(
     state.set_addresses(id, addresses);
     let mut changed = vec![Changed::Service(id.clone())];
     changed.extend(empty_slots(state, change, id)?);
-    let Some(reached) = begun else {
+    let Some((reached, kept_ports)) = begun.zip(kept_ports) else {
         return Ok(changed);
     };
     let message = match reached {
@@ -201,6 +217,7 @@ fn change_spec(
     } else {
         begin(state, change, id, reached, message);
     }
+    set_kept_ports(state, id, kept_ports);
     Ok(changed)
 }
 
@@ -351,6 +368,7 @@ pub(super) fn roll_back(
     let unprepared = unprepared_version(state, service);
     let former_ports = rules::handover::former_ports(state, Some(service), &spec.ports);
     let addresses = network::addresses(state, &spec, &service.addresses)?;
+    let kept_ports = rules::kept_ports::unopened(state, service, &spec.ports);
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;
@@ -368,6 +386,7 @@ pub(super) fn roll_back(
     state.set_addresses(id, addresses);
     rebalance::stop(state, change, id)?;
     begin(state, change, id, UpdateState::RollbackStarted, message);
+    set_kept_ports(state, id, kept_ports);
     let mut changed = vec![Changed::Service(id.clone())];
     changed.extend(withdraw(state, change, id, unprepared)?);
     Ok(changed)
@@ -477,10 +496,17 @@ pub(super) fn end(
     if !follows {
         return Err(refused());
     }
+    let unopened = rules::kept_ports::unopened(state, service, &service.spec.ports);
     let Some(service) = state.service_mut(id) else {
         return Err(Rejection::ServiceNotFound(id.clone()));
     };
     if let Some(status) = &mut service.update_status {
+        if matches!(
+            reached,
+            UpdateState::Completed | UpdateState::RollbackCompleted
+        ) {
+            status.kept_ports = unopened;
+        }
         status.state = reached;
         status.completed_at = Some(change.at);
         message.clone_into(&mut status.message);
@@ -521,6 +547,10 @@ fn begin(state: &mut State, change: Change, id: &ServiceId, reached: UpdateState
         failures: 0,
         failed_task,
         release: release::begin(state, change, service, reached, message),
+        kept_ports: service
+            .update_status
+            .as_ref()
+            .map_or_else(Vec::new, |status| status.kept_ports.clone()),
     };
     if let Some(service) = state.service_mut(id) {
         service.update_status = Some(status);

@@ -17,6 +17,12 @@ use super::time::Timestamp;
 /// Programs need a moment to open their ports. A closed port is not shown as a problem before this time.
 const STARTING: Duration = Duration::from_secs(10);
 
+/// How long a task may need to open its ports. Many programs have no health check, and need this long to start.
+const OPENING: Duration = Duration::from_secs(60);
+
+/// How long further ports may follow the first one, if that has opened late.
+const FOLLOWING: Duration = Duration::from_secs(30);
+
 /// Whether a target of a published TCP port accepts connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reach {
@@ -57,6 +63,12 @@ pub struct Probed {
     /// Where the task listens, as far as the node can tell. Empty while no target is closed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sockets: Vec<SocketAddr>,
+    /// The targets that come and go, such as the data ports of FTP; sorted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub intermittent: Vec<u16>,
+    /// The time from the start of the container until the first target answered, in whole seconds.
+    #[serde(skip)]
+    pub first_answer: Duration,
 }
 
 impl Task {
@@ -90,7 +102,8 @@ impl Task {
     /// The closed targets of a task that should serve, and has had time to open them.
     #[must_use]
     pub fn closed_ports(&self, now: Timestamp) -> Vec<ClosedPort> {
-        if !self.is_member() || now.since(self.status.at) < STARTING {
+        let is_opening = || now < self.ports_due_at() && self.answering_targets().next().is_some();
+        if !self.is_member() || now.since(self.status.at) < STARTING || is_opening() {
             return Vec::new();
         }
         let closed = |target| match self.reach(target) {
@@ -98,6 +111,27 @@ impl Task {
             Reach::Unknown | Reach::Answers => None,
         };
         self.tcp_targets().filter_map(closed).collect()
+    }
+
+    /// The [TCP targets](Self::tcp_targets) that are known to answer.
+    pub(crate) fn answering_targets(&self) -> impl Iterator<Item = u16> {
+        self.tcp_targets()
+            .filter(|&target| self.reach(target) == Reach::Answers)
+    }
+
+    /// What its node has found out about its TCP targets.
+    pub(crate) fn probed(&self) -> Option<&Probed> {
+        self.status.container.as_ref()?.probed.as_ref()
+    }
+
+    /// When a running task has had the usual time to open all its ports.
+    pub(crate) fn ports_due_at(&self) -> Timestamp {
+        let first_answer = self
+            .probed()
+            .map_or(Duration::ZERO, |probed| probed.first_answer);
+        self.status
+            .at
+            .after(OPENING.max(first_answer.saturating_add(FOLLOWING)))
     }
 
     /// The port that the program must open for a target. A task without an address shares the ports of its node.
@@ -116,7 +150,7 @@ impl ContainerStatus {
     pub fn with_closed(self, targets: &[u16]) -> Self {
         let probed = Some(Probed {
             closed: targets.to_vec(),
-            sockets: Vec::new(),
+            ..Probed::default()
         });
         Self { probed, ..self }
     }
@@ -208,6 +242,7 @@ mod tests {
             probed: Some(Probed {
                 closed: vec![8080],
                 sockets: sockets.iter().map(|one| one.parse().unwrap()).collect(),
+                ..Probed::default()
             }),
             ..ContainerStatus::default()
         });
@@ -248,6 +283,8 @@ mod tests {
         assert_eq!(task.reach(80), Reach::Unknown);
         assert_eq!(task.closed_ports(world.now), []);
         world.pass(STARTING);
+        assert_eq!(task.closed_ports(world.now), [], "it may open late");
+        world.pass(OPENING - STARTING);
         assert_eq!(task.closed_ports(world.now).len(), 1);
         task.desired = TaskState::Shutdown;
         assert_eq!(task.closed_ports(world.now), []);

@@ -76,6 +76,10 @@ pub struct UpdateStatus {
     /// Present if the update is a canary or blue-green, or takes one back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<Box<Release>>,
+    /// The TCP targets that the new version must open, because the old one has kept them open; sorted. After the update,
+    /// only those that no task has opened remain.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_ports: Vec<u16>,
 }
 
 impl UpdateStatus {

@@ -209,6 +209,7 @@ pub const FEATURES: &[Feature] = &[
     },
     FACTS,
     SIDECAR_VOLUMES,
+    PORT_HISTORY,
     Feature {
         name: "a backup, restore or move of a volume",
         schema: 2,
@@ -353,6 +354,22 @@ const SIDECAR_VOLUMES: Feature = Feature {
     },
 };
 
+/// Left out under an earlier schema, like [`FACTS`].
+const PORT_HISTORY: Feature = Feature {
+    name: "reports of ports that open late or come and go",
+    schema: crate::rules::kept_ports::SCHEMA,
+    is_used: |asked| match asked {
+        Asked::Command(Command::ReportTask { status, .. }) => {
+            let mut probed = status
+                .container
+                .iter()
+                .flat_map(|container| &container.probed);
+            probed.any(|probed| !probed.intermittent.is_empty() || !probed.first_answer.is_zero())
+        }
+        _ => false,
+    },
+};
+
 /// Whether the log may contain closed ports and kills for memory. A manager of an older version would not see them as
 /// a change of the task, and its state would differ.
 #[must_use]
@@ -372,6 +389,15 @@ pub fn without_early_facts(state: &State, status: &TaskStatus) -> TaskStatus {
     if !crate::rules::is_in_force(state, SIDECAR_VOLUMES.schema) {
         let sidecars = status.container.iter_mut().flat_map(|it| &mut it.sidecars);
         sidecars.for_each(|it| it.has_image_volumes = false);
+    }
+    let probed = status
+        .container
+        .as_mut()
+        .and_then(|container| container.probed.as_mut());
+    if let Some(probed) = probed.filter(|_| !crate::rules::is_in_force(state, PORT_HISTORY.schema))
+    {
+        probed.intermittent.clear();
+        probed.first_answer = std::time::Duration::ZERO;
     }
     status
 }

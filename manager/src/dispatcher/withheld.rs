@@ -33,10 +33,18 @@ impl Withheld {
                 task.is_live() && known.state <= status.state && known.container != status.container
             })
         });
-        match schema::records_facts(state) {
-            true => self.0.clone(),
-            false => BTreeMap::new(),
+        if !schema::records_facts(state) {
+            return BTreeMap::new();
         }
+        let mut due = self.0.clone();
+        // The rest of a status may wait for a later schema.
+        due.retain(|id, status| {
+            let allowed = schema::without_early_facts(state, status).container;
+            state
+                .task(id)
+                .is_some_and(|task| task.status.container != allowed)
+        });
+        due
     }
 }
 

@@ -152,6 +152,10 @@ const LATER: &[(u32, &Path)] = &[
     // tasks.status.container.probed and memory_kill_ms
     (2, &[5, 12, 5, 6]),
     (2, &[5, 12, 5, 7]),
+    // intermittent and first_answer_ns of tasks.status.container.probed, and services.update_status.kept_ports
+    (4, &[5, 12, 5, 6, 3]),
+    (4, &[5, 12, 5, 6, 4]),
+    (4, &[4, 9, 640]),
 ];
 
 /// Encodes the fields of a state that belong to the schema in use. Equal states give equal bytes, whichever

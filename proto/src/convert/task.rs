@@ -125,7 +125,7 @@ record!(SidecarStatus {
     exit_code,
     has_image_volumes
 });
-record!(Probed { closed, sockets });
+record!(Probed { closed, sockets, intermittent; first_answer = first_answer_ns });
 record!(TaskPort {
     target,
     host,

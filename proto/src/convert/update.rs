@@ -16,7 +16,7 @@ mirrored!(UpdateState {
 });
 
 record!(UpdateStatus {
-    state, message, slots, failures, release;
+    state, message, slots, failures, kept_ports, release;
     started_at = started_at_ms, completed_at = completed_at_ms, failed_task = failed_task_id
 });
 

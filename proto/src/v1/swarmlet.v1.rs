@@ -4220,6 +4220,9 @@ pub struct UpdateStatus {
     pub failed_task_id: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "380")]
     pub release: ::core::option::Option<Release>,
+    /// The TCP targets that the new version must open, because the old one has kept them open.
+    #[prost(uint32, repeated, tag = "640")]
+    pub kept_ports: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Replicated {
@@ -4619,6 +4622,12 @@ pub struct Probed {
     /// Where the task listens: addresses with ports, as text.
     #[prost(string, repeated, tag = "2")]
     pub sockets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The targets that come and go.
+    #[prost(uint32, repeated, tag = "3")]
+    pub intermittent: ::prost::alloc::vec::Vec<u32>,
+    /// The time from the start of the container until the first target answered.
+    #[prost(uint64, tag = "4")]
+    pub first_answer_ns: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskPort {

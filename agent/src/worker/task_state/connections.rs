@@ -107,8 +107,10 @@ impl Entry {
     /// The published TCP ports of a new container are closed until a connect succeeds.
     pub(super) fn tcp_to_await(&self, container: &Container) -> Option<Probed> {
         let closed: Vec<u16> = self.readable(container)?.tcp_targets().collect();
-        let sockets = Vec::new();
-        (!closed.is_empty()).then_some(Probed { closed, sockets })
+        (!closed.is_empty()).then(|| Probed {
+            closed,
+            ..Probed::default()
+        })
     }
 
     /// Returns the task, if its container has a process whose sockets can be read.

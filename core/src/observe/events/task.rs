@@ -138,6 +138,7 @@ mod tests {
             probed: Some(Probed {
                 closed: vec![8080],
                 sockets: vec!["0.0.0.0:80".parse().unwrap()],
+                ..Probed::default()
             }),
             ..ContainerStatus::default()
         };

@@ -179,7 +179,8 @@ fn closed_ports_are_found_once_for_each_service() {
         &["Warning: 2 tasks of service web: nothing listens on 80"],
     );
     world.probe(&world.members()[0].id, &[80, 81]);
-    check(&world, 10, &["Problem: 2 tasks", "Problem: 1 task "]);
+    check(&world, 10, &["Problem: 1 task ", "Problem: 1 task "]);
+    check(&world, 60, &["Problem: 2 tasks", "Problem: 1 task "]);
     check(
         &world,
         300,

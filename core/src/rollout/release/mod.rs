@@ -301,6 +301,10 @@ impl<'a> Case<'a> {
         if let Some((port, _)) = wrong_port.filter(|(_, at)| *at <= self.now) {
             return Err(format!("the new version has a wrong port: {port}"));
         }
+        let lost_port = crate::orchestrator::kept_ports::failure(self.state, self.service);
+        if let Some(lost) = lost_port.filter(|lost| lost.deadline <= self.now) {
+            return Err(format!("the new version has lost {lost}"));
+        }
         if self.age() < usual + limit {
             return Ok(None);
         }

@@ -17,6 +17,7 @@
 //! | no node can run a task, or its volume is gone | [`Goal::patience`] |
 //! | a task fails its checks and is not replaced | [`UNHEALTHY`] |
 //! | no published TCP port answers | the time in `ports.rs` |
+//! | a port that answered before its update does not | the time in `orchestrator/kept_ports.rs` |
 //! | it publishes a port, and a task has exited with code 0 for good | all other tasks run or have ended |
 //! | no task starts | the progress deadline of its updates |
 //! | it waits for a service that fails, or does not exist | at once |

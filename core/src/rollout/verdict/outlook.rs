@@ -9,7 +9,7 @@ use crate::model::{
     TaskState, Timestamp, UpdateState,
 };
 use crate::one_off::steps;
-use crate::orchestrator::{ports::is_deaf, slot::is_steady, updater};
+use crate::orchestrator::{kept_ports, ports::is_deaf, slot::is_steady, updater};
 use crate::scheduler::{self, dependencies};
 use crate::state::State;
 
@@ -103,8 +103,13 @@ fn awaited_task(state: &State, service: &Service) -> Option<String> {
         Some(format!("task {} cannot start: {obstacle}", task.name()))
     };
     let activity = |task: &&Task| Some(format!("task {} {}", task.name(), doing(task)?));
+    let port = |task: &&Task| {
+        let port = kept_ports::lacking(service, task)?.target;
+        Some(format!("waits for port {port} of task {}", task.name()))
+    };
     let doing = tasks.iter().find_map(obstacle);
-    doing.or_else(|| tasks.iter().find_map(activity))
+    let doing = doing.or_else(|| tasks.iter().find_map(activity));
+    doing.or_else(|| tasks.iter().find_map(port))
 }
 
 /// Why a live task does not serve.
@@ -158,6 +163,7 @@ fn is_down(state: &State, service: &Service, now: Timestamp) -> bool {
         task.is_member()
             && task.is_healthy()
             && !is_deaf(task)
+            && kept_ports::lacking(service, task).is_none()
             && !service.failed_requests.is_suspect(&task.id)
             && (task.restart.failures == 0 || is_steady(service, task, now))
     };

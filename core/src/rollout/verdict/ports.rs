@@ -1,9 +1,11 @@
 //! Judges the published ports of a service whose tasks run. A port answers once a node has connected to it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Case, Report, Verdict};
-use crate::model::{ClosedPort, PortMode, PortSpec, Protocol, Reach, Task};
+use super::{Aim, Case, Report, Verdict};
+use crate::model::{ClosedPort, PortMode, PortSpec, Protocol, Reach, Service, Task, Timestamp};
+use crate::orchestrator::kept_ports;
 use crate::state::State;
 
 /// How long a task may listen on no port at all. Many programs have no health check, and need this long to start.
@@ -12,8 +14,11 @@ const SILENT: Duration = Duration::from_secs(60);
 /// How long it may listen only on other ports. The published port is then probably wrong.
 const ELSEWHERE: Duration = Duration::from_secs(30);
 
-/// How long further ports are awaited once one answers. They only lead to a warning.
+/// How long a port is awaited that probably opens on request, once another one answers.
 const FURTHER: Duration = Duration::from_secs(10);
+
+/// So many closed ports in a row are a range from which a program takes ports on request, as FTP does.
+const RANGE: usize = 5;
 
 /// A port that the balancers of all nodes publish, and that is not known to be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +46,13 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
             }
         }
     }
+    let service = case.tally.service;
+    let ranges = ranges(&closed);
     let awaited_until = |(task, port): &(&Task, ClosedPort)| {
         let limit = match (is_served, port.listens_elsewhere()) {
-            _ if is_served && answers(&[task], None) => FURTHER,
+            _ if task.answering_targets().next().is_some() => {
+                return further_until(service, running, task, port.target, &ranges);
+            }
             (false, true) => ELSEWHERE.max(case.goal.patience),
             (false, false) => SILENT.max(case.goal.patience),
             (true, _) => SILENT,
@@ -59,14 +68,24 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
         report.progress.outlook = Some(case.until(&what, Some(awaited_until(last))));
         return;
     }
-    let spec = &case.tally.service.spec;
-    let name = &spec.name;
+    let name = &service.spec.name;
     if let Some((task, port)) = closed.first().filter(|_| !is_served) {
         let reason = format!("service {name} does not answer: {port}");
         report.verdict = Verdict::Failed(case.tally.failure(reason, Some(task)));
         return;
     }
-    let service = case.tally.service;
+    // Scaling does not answer for an earlier update.
+    let lost = kept_ports::lost(case.state, service).filter(|_| case.goal.aim != Aim::Tasks);
+    if let Some(lost) = lost.min_by_key(|lost| lost.deadline) {
+        if case.now < lost.deadline {
+            let what = format!("waits for the ports of task {}", lost.task.name());
+            report.progress.outlook = Some(case.until(&what, Some(lost.deadline)));
+        } else {
+            let reason = format!("service {name} has lost {lost}");
+            report.verdict = Verdict::Failed(case.tally.failure(reason, Some(lost.task)));
+        }
+        return;
+    }
     if service.former_ports.is_some()
         && !service.is_held()
         && !service.is_updating()
@@ -76,12 +95,81 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
         return await_handover(case, closed.first(), report);
     }
     report.verdict = Verdict::Converged;
+    warn(case, running.len(), closed, &ranges, report);
+    list_served(case, running, report);
+}
+
+/// The ranges of closed targets, each with its ports.
+fn ranges(closed: &[(&Task, ClosedPort)]) -> Vec<Vec<u16>> {
+    let targets: BTreeSet<u16> = closed.iter().map(|(_, port)| port.target).collect();
+    let targets = Vec::from_iter(targets);
+    let runs = targets.chunk_by(|one, next| next - one == 1);
+    runs.filter(|run| run.len() >= RANGE)
+        .map(Vec::from)
+        .collect()
+}
+
+fn is_in(ranges: &[Vec<u16>], target: u16) -> bool {
+    ranges
+        .iter()
+        .any(|range| range.binary_search(&target).is_ok())
+}
+
+/// Until when a closed port of a task is awaited whose other ports answer. A port gets the usual time when it is first
+/// published. If it has opened then, it is a kept port of later updates; if not, they do not wait for it again.
+fn further_until(
+    service: &Service,
+    running: &[&Task],
+    task: &Task,
+    target: u16,
+    ranges: &[Vec<u16>],
+) -> Timestamp {
+    let is_on_request = is_in(ranges, target) || was_published(service, target);
+    if is_on_request && !answers(running, target) {
+        task.status.at.after(FURTHER)
+    } else {
+        task.ports_due_at()
+    }
+}
+
+/// Whether the version before the latest update had this TCP target.
+fn was_published(service: &Service, target: u16) -> bool {
+    let mut ports = service.previous_spec.iter().flat_map(|spec| &spec.ports);
+    service.has_rolled_back()
+        || ports.any(|port| (port.protocol, port.target) == (Protocol::Tcp, target))
+}
+
+/// Names the closed ports of a service that has converged, except those that may still open.
+fn warn(
+    case: &Case<'_>,
+    tasks: usize,
+    mut closed: Vec<(&Task, ClosedPort)>,
+    ranges: &[Vec<u16>],
+    report: &mut Report,
+) {
+    let (service, name) = (case.tally.service, &case.tally.service.spec.name);
+    closed.retain(|(task, port)| task.ports_due_at() <= case.now && !is_in(ranges, port.target));
     closed.sort_by_key(|(_, port)| port.target);
     for same in closed.chunk_by(|one, next| one.1.target == next.1.target) {
-        let (count, all, port) = (same.len(), running.len(), &same[0].1);
-        let warning = format!("service {name}: in {count} of {all} tasks, {port}");
+        let (count, port) = (same.len(), &same[0].1);
+        let warning = format!("service {name}: in {count} of {tasks} tasks, {port}");
         report.warnings.push(warning);
     }
+    for range in ranges
+        .iter()
+        .filter(|range| !was_published(service, range[0]))
+    {
+        let (first, last) = (range[0], range[range.len() - 1]);
+        report.warnings.push(format!(
+            "service {name}: ports {first}-{last} are not open; that is fine if its program opens them on request"
+        ));
+    }
+}
+
+/// Lists the ingress ports that clients can use, and warns of those that a node cannot bind.
+fn list_served(case: &Case<'_>, running: &[&Task], report: &mut Report) {
+    let spec = &case.tally.service.spec;
+    let name = &spec.name;
     let ingress = spec.ports.iter();
     for port in ingress.filter(|port| port.mode == PortMode::Ingress && !running.is_empty()) {
         let is_tcp = port.protocol == Protocol::Tcp;
@@ -94,7 +182,7 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
                 protocol: port.protocol,
                 is_local: port.address.is_some(),
                 has_tls: port.options.tls.is_some(),
-                answers: is_tcp && answers(running, Some(port.target)),
+                answers: is_tcp && answers(running, port.target),
             });
         }
     }
@@ -120,13 +208,11 @@ fn await_handover(case: &Case<'_>, closed: Option<&(&Task, ClosedPort)>, report:
     report.verdict = Verdict::Failed(case.tally.failure(reason, closed.map(|(task, _)| *task)));
 }
 
-/// Whether one of the tasks answers on this port, or on any.
-fn answers(tasks: &[&Task], target: Option<u16>) -> bool {
-    tasks.iter().any(|task| {
-        let targets = task.tcp_targets();
-        let mut targets = targets.filter(|one| target.is_none_or(|target| target == *one));
-        targets.any(|target| matches!(task.reach(target), Reach::Answers))
-    })
+/// Whether one of the tasks answers on this port.
+fn answers(tasks: &[&Task], target: u16) -> bool {
+    tasks
+        .iter()
+        .any(|task| task.reach(target) == Reach::Answers)
 }
 
 /// Names the nodes whose balancers cannot serve a port.

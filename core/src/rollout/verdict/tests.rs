@@ -110,7 +110,11 @@ impl Waiting {
         self.tell(1, TaskState::Running, |status| {
             status.container = Some(ContainerStatus {
                 address: Some([172, 17, 0, 2].into()),
-                probed: Some(Probed { closed, sockets }),
+                probed: Some(Probed {
+                    closed,
+                    sockets,
+                    ..Probed::default()
+                }),
                 ..ContainerStatus::default()
             });
         });
@@ -526,7 +530,7 @@ fn only_ports_that_were_connected_to_answer() {
         spec.ports = vec![ingress(80, 80), ingress(81, 81)]
     });
     waiting.probe(&[81], &["0.0.0.0:80"]);
-    waiting.becomes(Duration::from_secs(10), "converged");
+    waiting.becomes(Duration::from_secs(60), "converged");
     assert_eq!(served(&waiting), [(80, true)]);
     let closed = "service web: in 1 of 1 tasks, nothing listens on 81; the task listens on 80";
     assert_eq!(waiting.report().warnings, [closed]);
@@ -546,6 +550,48 @@ fn only_ports_that_were_connected_to_answer() {
 
     let old_node = Waiting::converged(1, |spec| spec.ports = vec![ingress(80, 80)]);
     assert_eq!(served(&old_node), [(80, false)]);
+}
+
+#[test]
+fn a_port_that_opens_late_gets_no_warning() {
+    let mut waiting = Waiting::new(1, |spec| {
+        spec.ports = vec![ingress(22, 22), ingress(80, 80)]
+    });
+    waiting.probe(&[80], &["0.0.0.0:22"]);
+    waiting.world.pass(Duration::from_secs(59));
+    assert_eq!(waiting.verdict(), "open");
+    assert_eq!(waiting.report().progress.slots[0].error, None);
+    waiting.probe(&[], &[]);
+    assert_eq!(waiting.verdict(), "converged");
+    assert_eq!(waiting.report().warnings, [""; 0]);
+}
+
+#[test]
+fn ports_that_open_on_request_delay_no_update() {
+    let range = "service web: ports 31000-31004 are not open; that is fine if its program opens them on request";
+    let single = "service web: in 1 of 1 tasks, nothing listens on 31000";
+    for (last, seconds, warning) in [(31_004, 10, range), (31_000, 60, single)] {
+        let data = Vec::from_iter(31_000..=last);
+        let ports = data.iter().chain(&[21]).map(|&port| ingress(port, port));
+        let mut waiting = Waiting::new(1, |spec| {
+            spec.ports = ports.collect();
+            spec.update.order = Some(UpdateOrder::StartFirst);
+        });
+        waiting.probe(&data, &[]);
+        waiting.becomes(Duration::from_secs(seconds), "converged");
+        assert_eq!(waiting.report().warnings, [warning]);
+
+        let old = waiting.world.members().remove(0);
+        waiting.world.update(1, |spec| spec.task.force_update += 1);
+        waiting.again(Aim::Update);
+        waiting.probe(&data, &[]);
+        waiting.world.pass(MONITOR);
+        waiting.world.settle();
+        waiting.world.report(&old.id, TaskState::Shutdown);
+        waiting.world.settle();
+        waiting.becomes(Duration::from_secs(5), "converged");
+        assert_eq!(waiting.report().warnings, [""; 0]);
+    }
 }
 
 #[test]

@@ -160,6 +160,7 @@ mod tests {
                 .iter()
                 .map(|&port| SocketAddr::from(([0; 4], port)))
                 .collect(),
+            ..Probed::default()
         };
         task.status.state = TaskState::Running;
         task.status.container = Some(ContainerStatus {

@@ -172,8 +172,10 @@ fn swap(
     for task in &slot.finished {
         pass.retire(task);
     }
-    let is_worse =
-        !slot::is_steady(service, new, pass.now) || (ports::is_deaf(new) && !ports::is_deaf(old));
+    let lacks_port = |task| super::kept_ports::lacking(service, task).is_some();
+    let is_worse = !slot::is_steady(service, new, pass.now)
+        || (ports::is_deaf(new) && !ports::is_deaf(old))
+        || (lacks_port(new) && !lacks_port(old));
     let is_doubtful = service.is_held() && old.is_healthy() && is_worse;
     let takes_over = new.status.state == TaskState::Running && !is_doubtful;
     match rollout.phase {

@@ -98,6 +98,7 @@ pub(crate) fn lacks_ports(
     move |task| {
         ports::deadline(task, &expected).is_some_and(|deadline| deadline > now)
             || (must_answer && ports::is_deaf(task))
+            || super::kept_ports::lacking(service, task).is_some()
     }
 }
 

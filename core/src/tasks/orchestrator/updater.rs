@@ -21,7 +21,8 @@
 //! with the usual back-off, and the old task stays if it still serves.
 //!
 //! A new task counts as ready once it listens on the ports of the other tasks: many services have no health check, and
-//! their programs need seconds to start.
+//! their programs need seconds to start. If it never opens a published port that they had, the update fails
+//! (`kept_ports.rs`).
 //!
 //! Seats limit the pace. `guard.rs` limits the damage: it keeps healthy slots as they are until the new version has
 //! proved itself, and while other slots fail. A task whose requests fail proves nothing (`traffic/failed_requests`).
@@ -39,7 +40,7 @@ use self::ending::end;
 pub(crate) use self::ending::fail;
 use self::guard::Guard;
 use super::slot::{self, Slot};
-use super::{fallback, ports};
+use super::{fallback, kept_ports, ports};
 use crate::command::Command;
 use crate::model::{
     Bounds, FailureAction, Node, NodeState, Service, Task, TaskState, Timestamp, UpdateConfig,
@@ -168,7 +169,8 @@ pub(crate) fn deadlines(state: &State) -> impl Iterator<Item = Timestamp> {
                 let times = waits.map(|wait| task.status.at.after(wait));
                 times.into_iter().chain(ports::deadline(task, &ports))
             });
-        running.chain(progress_deadline(state, service))
+        let lost = kept_ports::lost(state, service).map(|lost| lost.deadline);
+        running.chain(lost).chain(progress_deadline(state, service))
     })
 }
 
@@ -394,6 +396,7 @@ impl Update<'_> {
     fn is_open(&self, task: &Task) -> bool {
         ports::deadline(task, &self.ports).is_none_or(|deadline| deadline <= self.now)
             && !(self.must_answer && ports::is_deaf(task))
+            && !kept_ports::is_awaited(self.state, self.service, task, self.now)
     }
 
     fn serves(&self, task: &Task) -> bool {
@@ -463,7 +466,14 @@ impl Update<'_> {
         if self.is_complete() {
             return Some(match status.state {
                 UpdateState::RollbackStarted => {
-                    let message = with_warning("rollback completed", warning_in(&status.message));
+                    // Unless a failed task tells the cause, only this message does. It ends with the warning.
+                    let cause = status.message.strip_prefix("update rolled back due to ");
+                    let message = match cause.filter(|_| status.failed_task.is_none()) {
+                        Some(cause) => {
+                            format!("rollback completed; the update had failed due to {cause}")
+                        }
+                        None => with_warning("rollback completed", warning_in(&status.message)),
+                    };
                     end(self.service, UpdateState::RollbackCompleted, &message)
                 }
                 _ => end(self.service, UpdateState::Completed, "update completed"),
@@ -472,6 +482,9 @@ impl Update<'_> {
         let overdue = progress_deadline(self.state, self.service)
             .is_some_and(|deadline| deadline <= self.now);
         overdue.then(|| {
+            if let Some(lost) = kept_ports::failure(self.state, self.service) {
+                return fail(self.state, self.service, &lost.to_string());
+            }
             if let Some((port, _)) = ports::misdirected(self.state, self.service) {
                 return fail(self.state, self.service, &format!("a wrong port: {port}"));
             }
@@ -506,6 +519,7 @@ impl Update<'_> {
                 let is_watched = is_new(self.service, new) || new.restart.failures > 0;
                 new.is_healthy()
                     && (!is_watched || watched <= self.now)
+                    && !kept_ports::is_awaited(self.state, self.service, new, self.now)
                     && !self.service.failed_requests.is_suspect(&new.id)
             };
             let over = || slot.finished.iter().any(|task| is_over(task, policy));
@@ -557,5 +571,7 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
         .fold(status.started_at, Timestamp::max);
     let patience = config.progress_deadline() + config.delay() + config.monitor();
     let wrong_port = ports::misdirected(state, service).map(|(_, at)| at);
-    wrong_port.into_iter().chain([last.after(patience)]).min()
+    let lost_port = kept_ports::failure(state, service).map(|lost| lost.deadline);
+    let ports = wrong_port.into_iter().chain(lost_port);
+    ports.chain([last.after(patience)]).min()
 }

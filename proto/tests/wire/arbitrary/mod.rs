@@ -205,8 +205,15 @@ fn service() -> impl Strategy<Value = Service> {
 
 fn task_status() -> impl Strategy<Value = TaskStatus> {
     let socket = any::<(IpAddr, u16)>().prop_map(Into::into);
-    let probed = (vec(any::<u16>(), 0..3), vec(socket, 0..3))
-        .prop_map(|(closed, sockets)| Probed { closed, sockets });
+    let ports = || vec(any::<u16>(), 0..3);
+    let probed = (ports(), vec(socket, 0..3), ports(), 0..600_u64).prop_map(
+        |(closed, sockets, intermittent, seconds)| Probed {
+            closed,
+            sockets,
+            intermittent,
+            first_answer: Duration::from_secs(seconds),
+        },
+    );
     let container = (
         text(),
         any::<u32>(),

@@ -295,9 +295,20 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
         any::<u32>(),
         option::of(task_id()),
         option::of(release::release()),
+        vec(any::<u16>(), 0..3),
     )
         .prop_map(
-            |(state, started_at, completed_at, message, slots, failures, failed_task, release)| {
+            |(
+                state,
+                started_at,
+                completed_at,
+                message,
+                slots,
+                failures,
+                failed_task,
+                release,
+                kept_ports,
+            )| {
                 UpdateStatus {
                     state,
                     started_at,
@@ -307,6 +318,7 @@ pub(super) fn update_status() -> impl Strategy<Value = UpdateStatus> {
                     failures,
                     failed_task,
                     release,
+                    kept_ports,
                 }
             },
         )
