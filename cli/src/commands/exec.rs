@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
+use swarmlet_core::secret_variables;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_input::Kind as Input;
 use swarmlet_proto::v1::exec_output::Kind as Output;
@@ -38,8 +39,15 @@ pub(crate) async fn run(args: ExecArgs, client: &Client) -> Result<ExitCode> {
         tty: args.tty,
     };
     wiring.check()?;
+    warn_of_secrets("the command", &args.command);
+    warn_of_secrets("--env of exec", &args.env);
     let session = Session::open(Input::Start(start(args)?), client).await?;
     minding_input(wiring.interactive, session.converse(wiring)).await
+}
+
+/// Warns of `{{secret "NAME"}}` in words that no node fills.
+pub(super) fn warn_of_secrets(place: &str, words: &[String]) {
+    super::warn(secret_variables::stays_text(place, words, None).as_slice());
 }
 
 /// Runs a command, and warns if it does not get its piped input: a restore would look successful.

@@ -15,7 +15,7 @@ use swarmlet_proto::v1::one_offs_client::OneOffsClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
-use super::exec::{Session, Wiring, variables};
+use super::exec::{Session, Wiring, variables, warn_of_secrets};
 use crate::args::RunArgs;
 use crate::client::{Client, ClientError, call, repeat, status_error};
 use crate::waiting::Wait;
@@ -40,6 +40,8 @@ pub(crate) async fn run(args: RunArgs, client: &Client) -> Result<ExitCode> {
     };
     wiring.check()?;
     let command = command(&args)?;
+    warn_of_secrets("the entrypoint", &command.entrypoint);
+    warn_of_secrets("the command", &command.args);
     let service = client.service(&args.service).await;
     if service.is_ok_and(|it| it.waiting && it.previous_spec.is_some()) {
         eprintln!(

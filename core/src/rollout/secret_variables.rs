@@ -1,6 +1,10 @@
 //! What the leader checks about [secrets in variables](crate::model::variable()).
 
-use crate::model::{InvalidSpec, ServiceSpec, escape_braces, secrets_in};
+use std::collections::BTreeSet;
+
+use crate::model::{
+    ContainerSpec, HealthTest, InvalidSpec, ServiceSpec, escape_braces, secrets_in,
+};
 
 /// Refuses a variable with a secret that its container lacks.
 pub(crate) fn admit(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
@@ -40,7 +44,7 @@ pub fn keep_texts(before: &ServiceSpec, spec: &mut ServiceSpec) {
     }
 }
 
-/// Warns about variables that seem to ask for a secret, and do not get it.
+/// Warns about variables and other texts that seem to ask for a secret, and do not get it.
 pub fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let suspects = spec.variables().filter(|(container, entry)| {
         let is_call = |rest: &str| {
@@ -50,13 +54,94 @@ pub fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
         };
         !container.secrets.is_empty() && entry.split(&escape_braces("{{")).skip(1).any(is_call)
     });
-    suspects.map(|(_, entry)| {
+    let variables = suspects.map(|(_, entry)| {
         format!(
             "warning: variable {} of service {} is plain text, and gets no secret: write {{{{secret \"NAME\"}}}}, and no \
              unknown placeholder; a value that was deployed as text stays text until you change it",
             name(entry),
             spec.name
         )
+    });
+    variables.chain(in_commands(spec)).chain(in_labels(spec))
+}
+
+/// The warning for a secret in the words of a command, where it stays text. `place` names them for the user.
+#[must_use]
+pub fn stays_text(
+    place: &str,
+    words: &[String],
+    container: Option<&ContainerSpec>,
+) -> Option<String> {
+    let name = asked_secret(&words.join(" "))?;
+    let file = container.map(|container| container.secret(&name));
+    let path = match file.flatten() {
+        Some(file) => file.target.clone(),
+        None if name.starts_with('/') => name.clone(),
+        None => format!("/run/secrets/{name}"),
+    };
+    let first = match file {
+        Some(None) => "give the service this secret, and ",
+        _ => "",
+    };
+    Some(format!(
+        "warning: {{{{secret {name:?}}}}} in {place} stays text, and the program gets no secret: {first}let a shell read \
+         the file, as in sh -c 'exec PROGRAM \"$(cat {path})\"'. In a Compose file, write $$ for $"
+    ))
+}
+
+fn in_commands(spec: &ServiceSpec) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    let mut check = |part: &str, service: &str, words: &[String], container| {
+        let place = format!("{part} of service {service}");
+        warnings.extend(stays_text(&place, words, container));
+    };
+    for (name, container) in spec.container_names().zip(&spec.task.containers) {
+        let test = match container.health.as_ref().map(|health| &health.test) {
+            Some(HealthTest::Shell(line)) => std::slice::from_ref(line),
+            Some(HealthTest::Exec(words)) => words.as_slice(),
+            _ => &[],
+        };
+        check(
+            "the entrypoint",
+            name,
+            &container.entrypoint,
+            Some(container),
+        );
+        check("the command", name, &container.args, Some(container));
+        check("the health check", name, test, Some(container));
+    }
+    for step in &spec.pre_start {
+        for words in [&step.entrypoint, &step.args] {
+            check("a pre_start step", &spec.name, words, spec.task.container());
+        }
+    }
+    warnings
+}
+
+fn in_labels(spec: &ServiceSpec) -> BTreeSet<String> {
+    let containers = spec.task.containers.iter();
+    let labels = containers.flat_map(|container| &container.labels);
+    let warnings = labels.chain(&spec.labels).filter_map(|(key, value)| {
+        let placeholder = format!("{{{{secret {:?}}}}}", asked_secret(value)?);
+        Some(format!(
+            "warning: {placeholder} in label {key} of service {} stays text, because labels cannot contain secrets: use \
+             a variable, as in NAME={placeholder}",
+            spec.name
+        ))
+    });
+    warnings.collect()
+}
+
+/// The name in the first `{{secret "NAME"}}` of a text. Splitting a command into words may have removed the quotes.
+/// A name such as `kv/db` belongs to a template of Vault.
+fn asked_secret(text: &str) -> Option<String> {
+    text.split("{{").skip(1).find_map(|rest| {
+        let call = rest.split_once("}}")?.0.trim_start_matches([' ', '-']);
+        let argument = call.strip_prefix("secret")?.split('|').next()?;
+        let name = argument.trim_matches([' ', '"', '\'', '`', '\\']);
+        let is_path = name.starts_with('/') || !name.contains('/');
+        let is_word = !name.is_empty() && !name.contains(char::is_whitespace);
+        (is_path && is_word && !argument.starts_with(name)).then(|| name.to_owned())
     })
 }
 
@@ -117,6 +202,44 @@ mod tests {
                     .contains(r#"{{secret "NAME"}}"#)
             );
         }
+    }
+
+    #[test]
+    fn a_secret_that_stays_text_gets_a_warning_with_its_file() {
+        let words = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        for (text, expected) in [
+            (
+                r#"--pass {{secret "db"}}"#,
+                "secret: let a shell read the file, as in sh -c 'exec PROGRAM \"$(cat /run/secrets/password)\"'",
+            ),
+            ("--pass={{ secret db | urlquery }}", "/run/secrets/password"),
+            (
+                r#"{{.Other}} {{secret "new"}}"#,
+                "give the service this secret",
+            ),
+            (r#"{{secret "kv/db"}} {{secrets}} {{secret}} secret"#, ""),
+        ] {
+            let mut specs = [(); 4].map(|()| with("A=1"));
+            specs[0].task.containers[0].args = words(text);
+            specs[1].task.containers[0].entrypoint = words(text);
+            specs[2].task.containers[0].health = Some(crate::model::HealthCheck {
+                test: HealthTest::Shell(text.to_owned()),
+                ..Default::default()
+            });
+            specs[3].pre_start.push(OneOffCommand {
+                args: words(text),
+                ..OneOffCommand::default()
+            });
+            for spec in specs {
+                let found = Vec::from_iter(warnings(&spec));
+                assert_eq!(found.len(), usize::from(!expected.is_empty()), "{text}");
+                assert!(found.concat().contains(expected), "{found:?}");
+            }
+        }
+        let mut spec = with("A=1");
+        spec.labels
+            .insert("key".to_owned(), r#"{{secret "db"}}"#.to_owned());
+        assert!(warnings(&spec).next().unwrap().contains("in label key"));
     }
 
     #[test]
