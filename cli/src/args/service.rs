@@ -228,6 +228,8 @@ pub(crate) struct PromoteArgs {
 /// `service rm`.
 #[derive(Debug, Args)]
 pub(crate) struct ServiceRmArgs {
+    #[command(flatten)]
+    pub(crate) unguarded: super::UnguardedFlag,
     /// Id, id prefix or name
     #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,

@@ -119,6 +119,8 @@ pub(crate) struct StackDeployArgs {
     /// Remove services of the stack that the files no longer have
     #[arg(long, help_heading = "Compose files")]
     pub(crate) prune: bool,
+    #[command(flatten)]
+    pub(crate) unguarded: UnguardedFlag,
     /// Description for `stack history`; cut after 500 bytes
     #[arg(short, long, value_name = "TEXT", help_heading = "History")]
     pub(crate) message: Option<String>,
@@ -205,7 +207,17 @@ pub(crate) struct StackRmArgs {
     /// Do not ask; only a user at a terminal is asked
     #[arg(short, long)]
     pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) unguarded: UnguardedFlag,
     /// Names of the stacks
     #[arg(required = true, value_name = "STACK")]
     pub(crate) names: Vec<String>,
+}
+
+/// The flag of commands that remove services.
+#[derive(Debug, Args)]
+pub(crate) struct UnguardedFlag {
+    /// Remove a service even if a route of another one relies on its guard, and becomes public
+    #[arg(long)]
+    pub(crate) allow_unguarded: bool,
 }

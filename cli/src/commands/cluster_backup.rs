@@ -10,8 +10,8 @@ use anyhow::{Context, Result, bail, ensure};
 use swarmlet_core::model::{Availability, Location, Timestamp, Volume};
 use swarmlet_proto::{ANSWER_LIMIT_BYTES, durable, v1};
 
-use super::{backup_images, backup_key};
-use crate::args::{ClusterBackupArgs, ClusterRestoreArgs};
+use super::{backup_images, backup_key, guards};
+use crate::args::{ClusterBackupArgs, ClusterRestoreArgs, WaitFlags};
 use crate::client::{Client, call, call_within, repeat};
 use crate::output::print;
 use crate::waiting::Wait;
@@ -198,7 +198,11 @@ pub(crate) async fn restore(
         sent.context("the cluster is restored, but not its images; repeat the command")?;
     }
     backup_images::wait_for_return(client).await?;
-    wait_for_volumes(answer.volumes, client).await
+    wait_for_volumes(answer.volumes, client).await?;
+    if answer.host.is_none() {
+        guards::wait_for_nodes(v1::GuardScope::default(), &WaitFlags::default(), client).await?;
+    }
+    Ok(())
 }
 
 fn origin(answer: &v1::RestoreClusterResponse) -> String {

@@ -7,7 +7,7 @@ use swarmlet_core::verdict::Aim;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 
-use super::{certificate, job_runs, now, plan, registry_auth, warn};
+use super::{certificate, guards, job_runs, now, plan, registry_auth, warn};
 use crate::args::CreateArgs;
 use crate::client::{Client, call};
 use crate::output::{next_runs, print};
@@ -50,6 +50,7 @@ pub(super) async fn create(args: &CreateArgs, client: &Client) -> Result<ExitCod
         let awaited = [Awaited::new(&answer.id, Aim::Tasks)?];
         let reports = progress::follow(client, &awaited, &args.flags.wait).await?;
         for report in reports.iter().flatten() {
+            guards::wait_for_service(&answer.id, &args.flags.wait, client).await?;
             certificate::follow(report, &args.flags.wait, client).await?;
         }
     }

@@ -36,7 +36,7 @@ use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
 use super::copies::{Purpose, require_external};
-use super::guards::check_opened_routes;
+use super::guards::{self, check_opened_routes};
 use super::{plan, warn};
 use crate::args::{StackDeployArgs, WaitFlags};
 use crate::client::{Client, ClientError, call, repeat};
@@ -201,10 +201,9 @@ impl<'a> Changes<'a> {
                 eprintln!("warning: {}", notes::left_over(stack, &old.spec.name));
             }
         }
-        check_opened_routes(client, &wanted, |it| {
-            pruned.iter().any(|old| old.id == it.id)
-        })
-        .await?;
+        let is_pruned = |service: &Service| pruned.iter().any(|old| old.id == service.id);
+        let all = guards::services(client).await;
+        check_opened_routes(&all, &wanted, is_pruned, &args.unguarded)?;
         Ok(Self {
             networks,
             files,
@@ -278,7 +277,10 @@ impl Put {
 
 fn removal(service: &Service) -> v1::RemoveServiceRequest {
     let id = service.id.to_string();
-    v1::RemoveServiceRequest { id }
+    v1::RemoveServiceRequest {
+        id,
+        allow_unguarded: false,
+    }
 }
 
 /// The requests for the networks that do not exist yet, or get another `forward`.

@@ -145,6 +145,7 @@ mod tests {
         let removal = |id: &str| {
             planned(Change::RemoveService(v1::RemoveServiceRequest {
                 id: id.to_owned(),
+                allow_unguarded: false,
             }))
         };
         let check = |services: &[&str], expected: &[&[&str]]| {

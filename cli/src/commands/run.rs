@@ -212,6 +212,7 @@ impl Job<'_> {
         let mut control = self.client.control();
         let request = v1::RemoveServiceRequest {
             id: self.id.clone(),
+            allow_unguarded: false,
         };
         // After an error, the leader removes the job. The result of the command matters more.
         let is_removed = call(control.remove_service(request)).await.is_ok();

@@ -9,7 +9,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
-use super::guards::check_opened_routes;
+use super::guards::{self, Removal, plan_removals};
 use super::node::warn_of_ports;
 use super::project::name::{self, Prefer};
 use super::tasks::{Listing, filter_tasks};
@@ -202,15 +202,23 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
 }
 
 async fn rm(args: &ServiceRmArgs, client: &Client) -> Result<()> {
-    let is_named = |it: &Service| {
-        args.services
-            .iter()
-            .any(|name| *name == it.spec.name || it.id.as_str().starts_with(name))
+    let services = guards::services(client).await;
+    // A name wins over the prefix of an identifier.
+    let is_named = |service: &Service, name: &str| {
+        let is_name = services.iter().any(|other| other.spec.name == name);
+        service.spec.name == name || (!is_name && service.id.as_str().starts_with(name))
     };
-    check_opened_routes(client, &[], is_named).await?;
+    let removals = plan_removals(&services, &args.services, is_named, &args.unguarded)?;
     let mut failures = Failures::default();
-    for name in &args.services {
-        let request = v1::RemoveServiceRequest { id: name.clone() };
+    for Removal {
+        name,
+        allow_unguarded,
+    } in removals
+    {
+        let request = v1::RemoveServiceRequest {
+            id: name.to_owned(),
+            allow_unguarded,
+        };
         match call(client.control().remove_service(request)).await {
             Ok(_) => print(&format!("{name}\n"))?,
             Err(error) => failures.note(&error),

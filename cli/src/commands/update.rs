@@ -11,7 +11,7 @@ use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
 
 use super::project::name::{self, Prefer};
-use super::{certificate, image_definitions, job_runs, plan, registry_auth, warn};
+use super::{certificate, guards, image_definitions, job_runs, plan, registry_auth, warn};
 use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};
 use crate::output::print;
@@ -132,6 +132,7 @@ async fn send(
             "another update has replaced this one: service {name} runs {running}, not {wanted}"
         );
     }
+    guards::wait_for_service(&answer.id, wait, client).await?;
     let has_tls = edit.add.ports.iter().any(|port| port.options.tls.is_some());
     for report in reports.iter().filter(|_| has_tls) {
         certificate::follow(report, wait, client).await?;
@@ -168,7 +169,12 @@ pub(super) async fn rollback(args: &ServiceRollbackArgs, client: &Client) -> Res
     print(&format!("{}\n", args.service))?;
     if !args.wait.detach {
         let awaited = [Awaited::new(&answer.id, Aim::Rollback)?];
-        progress::follow(client, &awaited, &args.wait).await?;
+        if progress::follow(client, &awaited, &args.wait)
+            .await?
+            .is_some()
+        {
+            guards::wait_for_service(&answer.id, &args.wait, client).await?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -174,6 +174,7 @@ fn try_every_call(alice: &str) {
             // Most changes name their object in the first field.
             _ => v1::RemoveServiceRequest {
                 id: "shop_web".to_owned(),
+                allow_unguarded: false,
             }
             .encode_to_vec(),
         };

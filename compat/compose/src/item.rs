@@ -105,7 +105,8 @@ impl<'a> Item<'a> {
             return;
         }
         let close = known.iter().map(|known| {
-            let is_bare = known.strip_prefix("x-") == Some(self.name.replace('_', "-").as_str());
+            let name = self.name.to_ascii_lowercase().replace('_', "-");
+            let is_bare = known.strip_prefix("x-") == Some(name.trim_start_matches("x-"));
             (
                 if is_bare {
                     0

@@ -16,7 +16,7 @@
 //! ```
 //!
 //! Where Compose and `docker stack deploy` differ, Compose counts. This crate reads no file, variable or clock other
-//! than those that it is given. Of the cluster it knows only what [`stack_in`] gets, for the names of volumes.
+//! than those that it is given. Of the cluster it knows only what [`stack_in`] gets, for the names of volumes and for guards.
 //!
 //! `sources` finds the files, and `yaml` reads each file into a tree with positions. `documents` makes one tree of them,
 //! with `variables` and `merge`. Then `service` translates each key of a service, with a module for each larger section.
@@ -40,6 +40,7 @@ mod environment;
 mod extensions;
 mod files;
 mod gpus;
+mod guard_keys;
 mod health;
 mod homes;
 mod item;

@@ -10,6 +10,7 @@ use swarmlet_core::model::{
 };
 
 use crate::definitions::Kind;
+use crate::guard_keys::looks_like_guard;
 use crate::item::Item;
 use crate::limits::MAX_ENTRIES;
 use crate::project::{Project, Service};
@@ -220,9 +221,8 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             "name" | "app_protocol" => {}
             key => match key.strip_prefix("x-").and_then(RouteOption::named) {
                 Some(row) => option(row, &field, project, &mut template.options.route)?,
-                None if looks_like_guard(key) => field.warn(
-                    "the key has no effect: the guards of a port are x-basic-auth and x-allow",
-                ),
+                // `guard_keys::check` reports it.
+                None if looks_like_guard(key) => {}
                 None => field.unknown(&keys()),
             },
         }
@@ -240,11 +240,6 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
         ..template.clone()
     });
     ports.map_err(|error| item.error(error)).ok()
-}
-
-fn looks_like_guard(key: &str) -> bool {
-    let words = ["auth", "passw", "allow", "whitelist", "deny", "guard"];
-    key.starts_with("x-") && words.iter().any(|word| key.contains(word))
 }
 
 /// Reads `x-host` or `x-path`.

@@ -22,7 +22,9 @@ use crate::sources::{Files, ReadFile, Reader, Source, content};
 use crate::variables::{Variables, replaced};
 use crate::volume_names::{self, Deployed, Owner};
 use crate::yaml::{Node, parse};
-use crate::{addresses, jobs, mounts, notes, order, ports, room, service, sidecars, stale};
+use crate::{
+    addresses, guard_keys, jobs, mounts, notes, order, ports, room, service, sidecars, stale,
+};
 
 const KEYS: [&str; 9] = [
     "include", "name", "version", "services", "jobs", "networks", "volumes", "secrets", "configs",
@@ -322,6 +324,7 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
     for (item, service) in services.iter().zip(&stack.services) {
         notes::image(item, &service.spec, deployed);
         stale::check(item, service, &project);
+        guard_keys::check(item, &service.spec, &deployed.services, &project.name);
     }
     Some(checked(stack, &names, &services, &project))
 }

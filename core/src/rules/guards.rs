@@ -6,35 +6,43 @@ const WARNING: &str = "; warning: ";
 
 /// Describes the first guard of `before` whose name or target `after` publishes without it.
 pub(crate) fn lost(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
-    RouteOption::GUARDS.into_iter().find_map(|guard| {
-        let (guarded, open): (Vec<PortSpec>, Vec<PortSpec>) = before
+    let mut guards = RouteOption::GUARDS.into_iter();
+    guards.find_map(|guard| lost_kind(before, after, guard))
+}
+
+/// Like [`lost`], for one kind of guard.
+pub(crate) fn lost_kind(
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+    guard: RouteOption,
+) -> Option<String> {
+    let (guarded, open): (Vec<PortSpec>, Vec<PortSpec>) = before
+        .ports
+        .iter()
+        .cloned()
+        .partition(|port| port.options.has(guard));
+    let is_kept = |old: &&PortSpec| {
+        after
             .ports
             .iter()
-            .cloned()
-            .partition(|port| port.options.has(guard));
-        let is_kept = |old: &&PortSpec| {
-            after
-                .ports
-                .iter()
-                .any(|new| new.options.has(guard) && new.is_among(std::slice::from_ref(old)))
-        };
-        let is_heir = |new: &&PortSpec| {
-            guarded.iter().filter(|old| !is_kept(old)).any(|old| {
-                old.target == new.target
-                    || (old.published == new.published && old.options.shares_name(&new.options))
-            })
-        };
-        let public = after.ports.iter().filter(|new| new.address.is_none());
-        let port = public
-            .filter(|new| !new.options.has(guard) && !new.is_among(&open))
-            .find(is_heir)?;
-        Some(format!(
-            "port {} of service {} loses its guard {}",
-            port.describe(),
-            after.name,
-            guard.key
-        ))
-    })
+            .any(|new| new.options.has(guard) && new.is_among(std::slice::from_ref(old)))
+    };
+    let is_heir = |new: &&PortSpec| {
+        guarded.iter().filter(|old| !is_kept(old)).any(|old| {
+            old.target == new.target
+                || (old.published == new.published && old.options.shares_name(&new.options))
+        })
+    };
+    let public = after.ports.iter().filter(|new| new.address.is_none());
+    let port = public
+        .filter(|new| !new.options.has(guard) && !new.is_among(&open))
+        .find(is_heir)?;
+    Some(format!(
+        "port {} of service {} loses its guard {}",
+        port.describe(),
+        after.name,
+        guard.key
+    ))
 }
 
 /// Adds a lost guard to the message of a change that no command is there to warn about.

@@ -257,7 +257,7 @@ impl Control for ControlService {
         request: Request<v1::RemoveServiceRequest>,
     ) -> Answer<v1::RemoveServiceResponse> {
         let state = self.current().await?;
-        let id = resolve::service(&state, &request.get_ref().id)?.id.clone();
+        let id = ports::removable(&state, request.get_ref())?;
         let version = self.propose(Command::RemoveService { id }).await?.0;
         Ok(Response::new(v1::RemoveServiceResponse { version }))
     }
@@ -319,7 +319,8 @@ impl Control for ControlService {
 
     async fn judge(&self, request: Request<v1::JudgeRequest>) -> Answer<v1::JudgeResponse> {
         let state = readable(&self.raft, &request).await?;
-        verdicts::judge(&state, request.into_inner(), self.raft.now()).map(Response::new)
+        let (request, now) = (request.into_inner(), self.raft.now());
+        verdicts::judge(&state, &self.volatile, request, now).map(Response::new)
     }
 
     async fn create_network(

@@ -1,12 +1,15 @@
 //! Checks and warnings about published ports.
 
 use swarmlet_core::guards;
-use swarmlet_core::model::{FileKind, PortSpec, ServiceSpec, Timestamp};
+use swarmlet_core::model::{
+    FileKind, NAMESPACE_LABEL, PortSpec, Service, ServiceId, ServiceSpec, Timestamp, is_of,
+};
 use swarmlet_core::redirects;
 use swarmlet_core::state::State;
+use swarmlet_proto::v1;
 use tonic::Status;
 
-use super::certificates;
+use super::{certificates, resolve};
 use crate::status;
 
 /// Refuses the secrets of ports that balancers could not use. `new_files` are not stored yet, so the client checks them.
@@ -27,6 +30,23 @@ pub(super) fn check_secrets(
         .tls()
         .filter(|tls| tls.secret.as_deref().is_none_or(is_stored));
     certificates::check_secrets(state, &spec.name, stored, now)
+}
+
+/// The service of a request, unless its removal opens a route. Routes of its own stack do not count: Docker's client and
+/// that of version 0.3 remove a stack service by service, and do not say so.
+pub(super) fn removable(
+    state: &State,
+    request: &v1::RemoveServiceRequest,
+) -> Result<ServiceId, Status> {
+    let service = resolve::service(state, &request.id)?;
+    let stack = service.spec.labels.get(NAMESPACE_LABEL);
+    let is_removed = |other: &Service| other.id == service.id;
+    let may_open = |other: &ServiceSpec| {
+        request.allow_unguarded || stack.is_some_and(|stack| is_of(&other.labels, stack))
+    };
+    guards::check_removal(state.services(), &[], is_removed, may_open)
+        .map_err(Status::failed_precondition)?;
+    Ok(service.id.clone())
 }
 
 /// Warnings about who reaches the ports.

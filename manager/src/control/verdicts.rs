@@ -1,10 +1,11 @@
 //! Reads verdicts: on services, on a deployment that runs, and on those in a stack's history.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use tonic::Status;
 
-use swarmlet_core::model::{Deployment, ServiceId, ServiceSpec, Timestamp};
+use swarmlet_core::model::{Deployment, Service, ServiceId, ServiceSpec, Timestamp, is_of};
 use swarmlet_core::state::State;
 use swarmlet_core::verdict::{self, Goal};
 use swarmlet_core::{deployment, difference};
@@ -12,9 +13,11 @@ use swarmlet_proto::v1;
 
 use super::deployments::deployment_id;
 use super::required;
+use crate::leader::volatile::VolatileState;
 
 pub(super) fn judge(
     state: &State,
+    volatile: &VolatileState,
     request: v1::JudgeRequest,
     now: Timestamp,
 ) -> Result<v1::JudgeResponse, Status> {
@@ -40,6 +43,21 @@ pub(super) fn judge(
         answer.deployment = Some(shown(found));
         let mut history = state.history(&found.stack).into_iter();
         answer.next = history.find(|one| one.number > found.number).map(shown);
+    }
+    if let Some(v1::GuardScope { service_id, stack }) = request.guards {
+        let is_chosen = |service: &Service| {
+            service_id
+                .as_ref()
+                .is_none_or(|id| id == service.id.as_str())
+                && stack
+                    .as_ref()
+                    .is_none_or(|stack| is_of(&service.spec.labels, stack))
+        };
+        let now = Instant::now();
+        let heard = volatile.heard(state, volatile.ages(state, now), now);
+        let guards = volatile.guards(state);
+        let delivery = guards.delivery(state, &volatile.acks(now), &heard, is_chosen);
+        (answer.lacking_guards, answer.guard_warnings) = (delivery.lacking, delivery.off);
     }
     Ok(answer)
 }

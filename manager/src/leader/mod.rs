@@ -117,6 +117,7 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &'static [Feature
     while leads(raft) {
         let state = states.borrow_and_update().clone();
         let now = raft.now();
+        volatile.observe_guards(&state);
         let mut heard = hear(raft, volatile, &state, began);
         if rounds.are_chores_due(heard.leader_for) {
             heard.cpu = volatile.cpu(&state, Instant::now());

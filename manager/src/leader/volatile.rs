@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use swarmlet_core::autoscale::{self, CpuUse};
 use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
+use swarmlet_core::guards::GuardChanges;
 use swarmlet_core::model::{NodeId, RequestTotals, TaskId, Version};
 use swarmlet_core::release::{self, Counted};
 use swarmlet_core::usage::{History, Traffic};
@@ -44,6 +45,7 @@ struct Inner {
     /// Nodes that have left the swarm and have not been heard since.
     left: BTreeSet<NodeId>,
     acks: Acks,
+    guards: GuardChanges,
     /// What the balancers of each node have counted for releases.
     counted: BTreeMap<NodeId, Vec<Counted>>,
     observations: BTreeMap<NodeId, Seen>,
@@ -336,6 +338,18 @@ impl VolatileState {
             counted: inner.counted.values().flatten().cloned().collect(),
             leader_for: now.saturating_duration_since(inner.since.unwrap_or(now)),
         }
+    }
+
+    /// Notes which guards have become stricter.
+    pub(crate) fn observe_guards(&self, state: &State) {
+        self.lock().guards.observe(state);
+    }
+
+    /// Returns when the guards of a state last became stricter.
+    pub(crate) fn guards(&self, state: &State) -> GuardChanges {
+        let mut guards = self.lock().guards.clone();
+        guards.observe(state);
+        guards
     }
 
     /// Returns the progress of all balancers.

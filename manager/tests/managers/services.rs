@@ -66,6 +66,7 @@ async fn a_service_runs_and_every_node_knows_its_endpoints() {
 
     let request = v1::RemoveServiceRequest {
         id: "ng".to_owned(),
+        allow_unguarded: false,
     };
     manager.control().remove_service(request).await.unwrap();
     until("the service and its port are gone", async || {
@@ -142,6 +143,7 @@ async fn refusals_have_their_codes_and_texts() {
 
     let request = v1::RemoveServiceRequest {
         id: "nope".to_owned(),
+        allow_unguarded: false,
     };
     let unknown = manager.control().remove_service(request).await.unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound);
@@ -351,7 +353,10 @@ async fn a_watch_shows_every_change_until_the_service_is_gone() {
         let states = now.tasks.into_iter();
         tasks.extend(states.map(|task| (task.id, task.status.unwrap().state)));
     }
-    let request = v1::RemoveServiceRequest { id };
+    let request = v1::RemoveServiceRequest {
+        id,
+        allow_unguarded: false,
+    };
     manager.control().remove_service(request).await.unwrap();
     let end = async {
         let mut gone = false;

@@ -49,7 +49,10 @@ async fn a_feature_waits_for_all_nodes_and_an_old_one_that_returns_gets_no_tasks
         Err(refused) => Some(refused),
         Ok(answer) => {
             let id = answer.into_inner().id;
-            let request = v1::RemoveServiceRequest { id };
+            let request = v1::RemoveServiceRequest {
+                id,
+                allow_unguarded: false,
+            };
             manager.control().remove_service(request).await.unwrap();
             None
         }

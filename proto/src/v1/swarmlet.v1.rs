@@ -14230,6 +14230,9 @@ pub struct RollbackServiceResponse {
 pub struct RemoveServiceRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+    /// Removes it even if a route of another service relies on its guard. Plans and deployments ignore this.
+    #[prost(bool, tag = "2")]
+    pub allow_unguarded: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveServiceResponse {
@@ -14327,6 +14330,17 @@ pub struct JudgeRequest {
     pub services: ::prost::alloc::vec::Vec<JudgedService>,
     #[prost(string, optional, tag = "2")]
     pub deployment: ::core::option::Option<::prost::alloc::string::String>,
+    /// Asks which nodes lack guards. A leader of version 0.3 names none.
+    #[prost(message, optional, tag = "3")]
+    pub guards: ::core::option::Option<GuardScope>,
+}
+/// The services whose guards count: all, unless a field is set.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GuardScope {
+    #[prost(string, optional, tag = "1")]
+    pub service_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub stack: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JudgedService {
@@ -14348,6 +14362,12 @@ pub struct JudgeResponse {
     /// The stack's next deployment.
     #[prost(message, optional, tag = "4")]
     pub next: ::core::option::Option<Deployment>,
+    /// One message for each node that may serve without a guard of the request's scope.
+    #[prost(string, repeated, tag = "5")]
+    pub lacking_guards: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One message for each other node without such a guard. Its host does not answer.
+    #[prost(string, repeated, tag = "6")]
+    pub guard_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateNetworkRequest {

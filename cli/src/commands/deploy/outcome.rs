@@ -8,10 +8,11 @@ use swarmlet_core::model::{
     Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, Protocol,
 };
 use swarmlet_core::verdict::{Report, ServedPort};
+use swarmlet_proto::v1;
 
 use crate::args::WaitFlags;
 use crate::client::Client;
-use crate::commands::certificate;
+use crate::commands::{certificate, guards};
 use crate::output::{print, title};
 use crate::progress::{self, Ended, Failed};
 
@@ -55,6 +56,11 @@ pub(crate) async fn wait(
     } = ended;
     let Deployment { stack, number, .. } = &deployment;
     let Some(failure) = &deployment.failure else {
+        let scope = v1::GuardScope {
+            stack: Some(stack.clone()),
+            service_id: None,
+        };
+        guards::wait_for_nodes(scope, flags, client).await?;
         report_ports(&reports, flags, client).await?;
         if !flags.quiet {
             eprintln!("Deployment {number} of stack {stack} succeeded.");

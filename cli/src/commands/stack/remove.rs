@@ -15,7 +15,7 @@ use crate::args::StackRmArgs;
 use crate::client::{Client, ClientError, call, repeat};
 use crate::commands::Failures;
 use crate::commands::deploy::outcome::report;
-use crate::commands::guards::check_opened_routes;
+use crate::commands::guards::{self, Removal, plan_removals};
 use crate::commands::project::{missing, services_of};
 use crate::terminal;
 use crate::waiting::Wait;
@@ -31,21 +31,23 @@ const SILENCE: Duration = Duration::from_secs(3);
 
 pub(super) async fn rm(args: &StackRmArgs, client: &Client) -> Result<()> {
     let mut failures = Failures::default();
-    for name in &args.names {
-        if let Err(error) = remove(client, name, args).await {
+    let is_part_of = |service: &Service, stack: &str| is_of(&service.spec.labels, stack);
+    let services = guards::services(client).await;
+    for removal in plan_removals(&services, &args.names, is_part_of, &args.unguarded)? {
+        if let Err(error) = remove(client, &removal, args).await {
             failures.note(&error);
         }
     }
     failures.result()
 }
 
-async fn remove(client: &Client, name: &str, args: &StackRmArgs) -> Result<()> {
+async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> Result<()> {
+    let name = removal.name;
     let networks = networks_of(client, name).await?;
     let services = dependants_first(services_of(client, name).await?);
     let files = files_of(client, name).await?;
     let is_empty = services.is_empty() && networks.is_empty() && files.is_empty();
     ensure!(!is_empty, missing(name));
-    check_opened_routes(client, &[], |it| services.iter().any(|own| own.id == it.id)).await?;
     if !args.yes {
         let what = format!(
             "This removes stack {name} with its services, secrets and history. Volumes stay."
@@ -56,13 +58,11 @@ async fn remove(client: &Client, name: &str, args: &StackRmArgs) -> Result<()> {
         );
     }
     for service in &services {
-        let id = service.id.to_string();
-        call(
-            client
-                .control()
-                .remove_service(v1::RemoveServiceRequest { id }),
-        )
-        .await?;
+        let request = v1::RemoveServiceRequest {
+            id: service.id.to_string(),
+            allow_unguarded: removal.allow_unguarded,
+        };
+        call(client.control().remove_service(request)).await?;
     }
     stopped(name, services, client).await?;
     let used: Vec<String> = client

@@ -181,3 +181,52 @@ fn two_writers_are_reported_at_their_key() {
         );
     }
 }
+
+#[test]
+fn a_key_that_is_meant_as_a_guard_is_an_error_only_if_the_guard_would_end() {
+    let file = |port: &str, service: &str| {
+        format!(
+            "image: i, ports: [{{published: 80, target: 80, x-host: a.test, {port}}}], {service}"
+        )
+    };
+    let running = |port: &str, name: &str| {
+        let mut stack = translated(&Deployed::default(), &file(port, "")).unwrap();
+        stack.services.retain(|one| one.spec.name == "s_a");
+        name.clone_into(&mut stack.services[0].spec.name);
+        Deployed {
+            services: vec![stack.services.remove(0).spec],
+            ..Deployed::default()
+        }
+    };
+    for (port, service, warnings) in [
+        ("x-alow: 10.0.0.1", "", 1),
+        ("x-Allow: 10.0.0.1", "", 1),
+        ("x-ip-whitelist: 10.0.0.1", "", 1),
+        ("x-networks: ['::1']", "", 0),
+        ("", "x-allow: 10.0.0.1", 1),
+        ("", "x-allwo: 10.0.0.1", 1),
+        ("", "deploy: {x-allow: 10.0.0.1}", 1),
+        ("", "healthcheck: {test: a, x-allow: 10.0.0.1}", 1),
+    ] {
+        let keys = file(port, service);
+        for name in ["s_a", "s_renamed"] {
+            let error = translated(&running("x-allow: '::1'", name), &keys).unwrap_err();
+            assert!(error.contains("would lose its guard x-allow"), "{error}");
+        }
+        let unguarded = translated(&running("", "s_a"), &keys).unwrap();
+        assert_eq!(unguarded.warnings.len(), warnings, "{keys}");
+    }
+    let guarded = running("x-allow: '::1'", "s_a");
+    for (port, service) in [
+        ("", ""),
+        ("x-note: public", "x-auth-provider: sso"),
+        ("x-basic_auth: staff", ""),
+        ("x-allow: '::1', x-allowed-by: ann", "x-allow: '::1'"),
+    ] {
+        translated(&guarded, &file(port, service)).unwrap();
+    }
+    for key in ["allow", "X-Allow"] {
+        let error = translated(&guarded, &file(&format!("{key}: '::1'"), "")).unwrap_err();
+        assert!(error.contains("did you mean x-allow?"), "{error}");
+    }
+}

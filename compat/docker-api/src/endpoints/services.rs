@@ -144,7 +144,10 @@ pub(super) async fn update(api: &Api, mut call: Call, id: &str) -> Result {
 
 pub(super) async fn remove(api: &Api, id: &str) -> Result {
     api.control()?
-        .remove_service(v1::RemoveServiceRequest { id: id.to_owned() })
+        .remove_service(v1::RemoveServiceRequest {
+            id: id.to_owned(),
+            allow_unguarded: false,
+        })
         .await?;
     Ok(().into_response())
 }

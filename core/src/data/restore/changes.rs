@@ -4,7 +4,8 @@ use crate::model::Service;
 use crate::rules::guards::with_warning;
 use crate::state::State;
 
-/// One line for each object that differs and each route that becomes public, sorted. No line contains a secret.
+/// One line for each object that differs and each guard that ends or lets more clients in, sorted. No line contains a
+/// secret.
 pub(super) fn between(before: &State, after: &State) -> Vec<String> {
     let mut lines = Vec::new();
     for network in after.networks() {
@@ -49,7 +50,10 @@ pub(super) fn between(before: &State, after: &State) -> Vec<String> {
     }
     let staying = after.services().filter(|it| !it.removing);
     let specs = Vec::from_iter(staying.map(|it| &it.spec));
-    let opened = crate::guards::opened(before.services(), &specs, |_| true);
+    let mut opened = crate::guards::opened(before.services(), &specs, |_| true);
+    for spec in &specs {
+        opened.extend(crate::guards::returning(before, after, spec));
+    }
     lines.extend(opened.iter().map(|text| format!("warning: {text}")));
     lines.sort();
     lines

@@ -32,6 +32,7 @@ use crate::model::{
 };
 use crate::schema::{self, Asked, Feature};
 use crate::state::State;
+pub(crate) use silent::{HostReach, reach};
 
 /// Attempts must fail for this long before a port counts as closed. Even over a lossy network, a host answers one
 /// of the dozen attempts in this time. A new firewall rule is still reported within 5 s.

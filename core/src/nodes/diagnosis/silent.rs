@@ -23,6 +23,40 @@ use crate::state::State;
 /// Longer than an upgrade or a reboot of the witness usually takes.
 const WITNESS_COUNTS_FOR: Duration = Duration::from_secs(300);
 
+/// What the ready nodes find at the address of a node that is not ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HostReach {
+    Answers,
+    /// A node that may reach it has not tried yet.
+    Untried,
+    Unreachable,
+    /// It has left the cluster, or another node has its address.
+    Left,
+}
+
+/// Unlike [`find`], this also covers a host without tasks, whose balancer still serves.
+pub(crate) fn reach(state: &State, heard: &Heard, node: &Node) -> HostReach {
+    if has_left(heard, node) || has_lost_address(state, node) {
+        return HostReach::Left;
+    }
+    let ready = state.nodes().filter(|other| other.is_ready());
+    let seen = ready.map(|other| heard.observations.get(&other.id));
+    let tried: Vec<_> = seen
+        .map(|seen| seen.filter(|seen| seen.has_tried(&node.id)))
+        .collect();
+    if node.host_answers() || tried.iter().flatten().any(|seen| reaches(seen, node)) {
+        HostReach::Answers
+    } else if tried.is_empty() || tried.contains(&None) {
+        HostReach::Untried
+    } else {
+        HostReach::Unreachable
+    }
+}
+
+fn has_left(heard: &Heard, node: &Node) -> bool {
+    heard.ages.get(&node.id) == Some(&LEFT) || node.status.message == HAS_LEFT
+}
+
 /// The problem of a node that is not ready, if it has tasks and its host answers.
 pub(super) fn find(
     state: &State,
@@ -30,11 +64,10 @@ pub(super) fn find(
     node: &Node,
     now: Timestamp,
 ) -> Option<ProblemKind> {
-    let has_left = heard.ages.get(&node.id) == Some(&LEFT) || node.status.message == HAS_LEFT;
     let was_gone = node.status.state == NodeState::Down && !node.host_answers();
     let has_writers = possible_writers(state, node).next().is_some();
     let may_run_tasks = has_writers || (!was_gone && state.tasks_on(&node.id).any(Task::is_live));
-    if has_left || !may_run_tasks || has_lost_address(state, node) {
+    if has_left(heard, node) || !may_run_tasks || has_lost_address(state, node) {
         return None;
     }
     let is_ready = |other: &&Node| other.status.state == NodeState::Ready;

@@ -27,6 +27,35 @@ pub fn opened<'a>(
         .collect()
 }
 
+/// Refuses a removal that makes a route public. A route that the `changed` specifications open anyway does not count, nor
+/// does one of a service that `may_open`.
+///
+/// # Errors
+/// The message names the route, and the ways to go on.
+pub fn check_removal<'a>(
+    services: impl IntoIterator<Item = &'a Service>,
+    changed: &[&ServiceSpec],
+    is_removed: impl Fn(&Service) -> bool,
+    may_open: impl Fn(&ServiceSpec) -> bool,
+) -> Result<(), String> {
+    let services = Vec::from_iter(services);
+    let anyway = losses(&services, changed, |_| false);
+    let mut lost = losses(&services, changed, is_removed).into_iter();
+    let Some((spec, port, guard)) = lost.find(|loss| !may_open(loss.0) && !anyway.contains(loss))
+    else {
+        return Ok(());
+    };
+    Err(format!(
+        "port {} of service {} has the guard {} only from a service that would be removed, and would become public: \
+         first give that port the guard, or remove service {}. To make it public, use --allow-unguarded (swarmlet 0.4), \
+         or remove the guard from its route first",
+        port.describe(),
+        spec.name,
+        guard.key,
+        spec.name
+    ))
+}
+
 /// Describes a route that gets its own guard in the deployment that ends the other one. Its service may change later, or never.
 pub fn gap<'a>(
     services: impl IntoIterator<Item = &'a Service>,

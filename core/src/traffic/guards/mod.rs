@@ -17,14 +17,20 @@
 //! | an older manager, agent or client reads the route | it refuses the route (`proto/src/convert/ports.rs`) |
 //! | an older balancer still listens | it finds no endpoints (`lb/src/table/route.rs`) |
 //! | the passwords are missing or unreadable | every client gets 401 |
-//! | a node is cut off from the managers | it keeps its last table, with or without the guard |
+//! | a node is cut off from the managers | it keeps its last table, with or without the guard; the command fails (`delivery.rs`) |
+//! | a misspelt key would end a guard | the file is refused (`compat/compose/src/guard_keys.rs`) |
+//! | a removal would open a route that relies on the guard | it is refused, unless the user allows that (`inherited.rs`) |
 //! | a rollback returns to a version without the guard | the guard ends, with a warning |
 //! | a rollback returns to earlier passwords of the same secret | the current ones stay |
 
+mod delivery;
 mod inherited;
 mod passwords;
+mod returning;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 use crate::model::{
     InvalidSpec, NAMESPACE_LABEL, NodeState, PortOptions, PortRoute, PortSpec, RouteOption,
@@ -33,8 +39,10 @@ use crate::model::{
 use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
-pub use inherited::{gap, opened};
+pub use delivery::{GuardChanges, GuardDelivery};
+pub use inherited::{check_removal, gap, opened};
 pub use passwords::{check_passwords, passwords};
+pub(crate) use returning::returning;
 
 /// Refuses a new guard that could not work.
 pub(crate) fn admit(
@@ -160,6 +168,30 @@ pub(crate) fn lost(state: &State, spec: &ServiceSpec) -> Option<String> {
     };
     let own = before.and_then(|before| rules::guards::lost(before, spec));
     own.or_else(|| spec.ports.iter().filter(is_new).find_map(taken))
+}
+
+/// The ports of `running` services whose clients `spec` would serve without a guard of this kind.
+#[must_use]
+pub fn ending<'a>(
+    running: &'a [ServiceSpec],
+    spec: &ServiceSpec,
+    guard: RouteOption,
+) -> Vec<&'a PortSpec> {
+    let before = running.iter().find(|old| old.name == spec.name);
+    let is_new = |port: &&PortSpec| before.is_none_or(|old| !port.is_among(&old.ports));
+    let is_taken = |old: &PortSpec| {
+        spec.ports.iter().filter(is_new).any(|new| {
+            !new.options.has(guard)
+                && old.options.prefix() == new.options.prefix()
+                && old.covers(new)
+        })
+    };
+    let is_lost = before.is_some_and(|old| rules::guards::lost_kind(old, spec, guard).is_some());
+    let ports = running.iter().flat_map(|owner| {
+        let is_own = owner.name == spec.name;
+        guarded(owner).filter(move |old| if is_own { is_lost } else { is_taken(old) })
+    });
+    ports.filter(|old| old.options.has(guard)).collect()
 }
 
 /// The warnings about the routes of a stack's services, which [`warnings`] does not compare with each other.
@@ -309,4 +341,10 @@ fn lacking(port: &PortSpec, other: &PortSpec) -> Option<&'static str> {
 
 fn guarded(spec: &ServiceSpec) -> impl Iterator<Item = &PortSpec> {
     spec.ports.iter().filter(|port| port.options.is_guarded())
+}
+
+/// The lines `USER:PASSWORD` that pass a port; `None` if it has no such guard, or the secret is gone.
+fn users<'a>(state: &'a State, port: &PortSpec) -> Option<BTreeSet<&'a str>> {
+    let secret = state.file(port.options.route.as_ref()?.basic_auth_id.as_ref()?)?;
+    Some(BTreeSet::from_iter(passwords(&secret.spec.content).ok()?))
 }

@@ -1,6 +1,10 @@
+use std::time::Duration;
+
 use super::*;
 use crate::command::Command;
-use crate::model::{Content, FileId, FileKind, FileSpec, LbPolicy, NodeDescription};
+use crate::diagnosis::{Failing, Heard, Observation, ProbedPort};
+use crate::drain::{Acks, NodeAck};
+use crate::model::{Closed, Content, FileId, FileKind, FileSpec, LbPolicy, NodeDescription};
 use crate::schema::{self, Asked, FEATURES};
 use crate::testing::{World, ingress, node, node_id, service_id, spec};
 use crate::{endpoints, private_ports};
@@ -153,7 +157,7 @@ fn a_rollback_keeps_the_current_passwords_and_names_a_lost_guard() {
         roll_back(&mut world),
         "failed; warning: port 80 (a.test) of service web loses its guard basic-auth"
     );
-    world.pass(std::time::Duration::from_secs(60));
+    world.pass(Duration::from_secs(60));
     world.settle();
     let status = world
         .state
@@ -302,6 +306,14 @@ fn a_route_that_loses_the_guard_of_another_one_is_named() {
         assert_eq!(count(&[], &["web", "api"]), 0);
         assert_eq!(count(&[], &[]), 0);
 
+        let is_refused = |changed: &[&ServiceSpec], removed: &[&str]| {
+            let is_removed = |service: &Service| removed.contains(&service.spec.name.as_str());
+            check_removal(world.state.services(), changed, is_removed, |_| false).is_err()
+        };
+        assert_eq!(is_refused(&[], &["web"]), expected == 1, "{heir}");
+        assert!(!is_refused(&[], &["web", "api"]));
+        assert!(!is_refused(&[&site("web", &["c.test/"])], &[]));
+
         let own = site("api", &[&format!("{heir} allow=::2")]);
         let has_gap = |removed: &str| {
             gap(world.state.services(), &[&own], |it| {
@@ -315,4 +327,147 @@ fn a_route_that_loses_the_guard_of_another_one_is_named() {
             "{heir}"
         );
     }
+}
+
+/// A leader that has observed a world, in which node 2 has acknowledged that table and no later one.
+struct Delivering {
+    world: World,
+    changes: GuardChanges,
+    acks: Acks,
+    heard: Heard,
+}
+
+impl Delivering {
+    fn new(route: &str) -> Self {
+        let mut world = World::new(2);
+        put_secret(&mut world, 1, "ann:one\nbob:two");
+        world.create(1, site("web", &[route]));
+        let mut description = Box::new(node(2).description);
+        description.relay_port = 2374;
+        let id = node_id(2);
+        world.ok(Command::DescribeNode { id, description });
+        let mut leader = Self {
+            world,
+            changes: GuardChanges::default(),
+            acks: Acks::default(),
+            heard: Heard::default(),
+        };
+        leader.acknowledge(2);
+        leader.counts();
+        leader
+    }
+
+    fn acknowledge(&mut self, node: u8) {
+        let ack = NodeAck {
+            version: self.world.state.version(),
+            ..NodeAck::default()
+        };
+        self.acks.hear(&node_id(node), ack);
+    }
+
+    fn publish(&mut self, route: &str) {
+        let ports = site("web", &[route]).ports;
+        self.world.update(1, |spec| spec.ports.clone_from(&ports));
+    }
+
+    /// How many nodes are lacking, and how many are off.
+    fn counts(&mut self) -> (usize, usize) {
+        self.acknowledge(1);
+        let state = &self.world.state;
+        self.changes.observe(state);
+        let found = self
+            .changes
+            .delivery(state, &self.acks, &self.heard, |_| true);
+        (found.lacking.len(), found.off.len())
+    }
+}
+
+#[test]
+fn only_a_stricter_guard_is_awaited() {
+    let (staff, wide) = (
+        "a.test/ basic-auth=users",
+        "a.test/ allow=10.0.0.0/8 allow=::1",
+    );
+    for (before, after, users, expected) in [
+        ("a.test/", ALLOWED, "", 1),
+        ("a.test/", staff, "", 1),
+        (ALLOWED, staff, "", 1),
+        (wide, ALLOWED, "", 1),
+        (ALLOWED, "b.test/ allow=10.0.0.0/8", "", 1),
+        (staff, staff, "ann:one", 1),
+        (staff, staff, "ann:new\nbob:two", 1),
+        (staff, staff, "ann:one\nbob:two\ncy:three", 0),
+        (staff, "a.test/ basic-auth=users response-timeout=1s", "", 0),
+        (ALLOWED, wide, "", 0),
+        (ALLOWED, "a.test/", "", 0),
+    ] {
+        let mut leader = Delivering::new(before);
+        if !users.is_empty() {
+            put_secret(&mut leader.world, 2, users);
+        }
+        leader.publish(after);
+        assert_eq!(
+            leader.counts(),
+            (expected, 0),
+            "{before} to {after} {users}"
+        );
+        leader.world.update(1, |spec| spec.task.force_update += 1);
+        assert_eq!(leader.counts(), (expected, 0), "after another change");
+        leader.acknowledge(2);
+        assert_eq!(leader.counts(), (0, 0));
+    }
+}
+
+#[test]
+fn a_silent_node_without_tasks_lacks_a_guard_unless_its_host_is_off() {
+    let mut leader = Delivering::new("a.test/");
+    leader.world.node_is(2, NodeState::Unknown);
+    leader.publish(ALLOWED);
+    assert_eq!(leader.counts(), (1, 0), "not tried yet");
+    for (found, expected) in [(Closed::Refused, (1, 0)), (Closed::Dropped, (0, 1))] {
+        let failing =
+            [ProbedPort::Tasks, ProbedPort::Relay, ProbedPort::Cluster].map(|port| Failing {
+                node: node_id(2),
+                port,
+                found,
+                lasting: Duration::from_secs(3),
+            });
+        let seen = Observation {
+            failing: failing.into(),
+            ..Observation::default()
+        };
+        leader.heard.observations.insert(node_id(1), seen);
+        assert_eq!(leader.counts(), expected);
+    }
+}
+
+#[test]
+fn a_new_leader_knows_whether_a_node_fell_silent_before_the_guard() {
+    for (seconds, expected) in [(0, 1), (60, 0)] {
+        let mut leader = Delivering::new("a.test/");
+        leader.publish(ALLOWED);
+        leader.world.pass(Duration::from_secs(seconds));
+        leader.world.node_is(2, NodeState::Unknown);
+        (leader.changes, leader.acks) = Default::default();
+        assert_eq!(leader.counts(), (expected, 0));
+    }
+}
+
+#[test]
+fn a_restore_names_who_returns_and_no_password() {
+    let mut leader = Delivering::new("a.test/ basic-auth=users allow=::1 allow=::2");
+    let backup = leader.world.state.clone();
+    let spec = &backup.service(&service_id(1)).unwrap().spec;
+    assert_eq!(returning(&backup, &backup, spec), [""; 0]);
+    put_secret(&mut leader.world, 2, "ann:new\ncy:three");
+    leader.publish("a.test/ basic-auth=users allow=::1");
+    let expected = [
+        "these users again: bob",
+        "the earlier passwords of these users: ann",
+        "these networks again: ::2/128",
+    ];
+    assert_eq!(
+        returning(&leader.world.state, &backup, spec),
+        expected.map(|end| format!("port 80 (a.test) of service web accepts {end}"))
+    );
 }

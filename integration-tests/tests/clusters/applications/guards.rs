@@ -76,7 +76,10 @@ fn a_new_guard_covers_its_name_and_closes_the_task_port_until_a_rollback() -> Re
         &cluster,
         "service update --publish-add 80:80,host=shop.test,allow=::1 web",
     )?;
-    let removal = cluster.hosts[0].swarmlet(&["service", "rm", "web"])?;
+    let refusal = format!("{:?}", run(&cluster, "service rm web"));
+    ensure!(refusal.contains("--allow-unguarded"), "{refusal}");
+    check(&cluster, "shop.test/api", 403)?;
+    let removal = cluster.hosts[0].swarmlet(&["service", "rm", "--allow-unguarded", "web"])?;
     ensure!(
         removal.stderr.contains("api loses the guard"),
         "{removal:?}"
@@ -138,10 +141,59 @@ fn a_stack_has_guards_and_changes_a_password_without_replacing_a_task() -> Resul
     let before = cluster.started()?;
     write_users(&cluster, "second")?;
     cluster.swarmlet(&deploy)?;
-    wait_for(&cluster, "-u ann:second shop.test/", 200)?;
+    check(&cluster, "-u ann:second shop.test/", 200)?;
     check(&cluster, "-u ann:first shop.test/", 401)?;
     ensure!(cluster.started()? == before, "a task was replaced");
     Ok(())
+}
+
+#[test]
+fn a_deployment_fails_while_a_host_without_its_daemon_accepts_an_old_password() -> Result<()> {
+    let cluster = two_nodes()?;
+    // A host without tasks still serves the routes.
+    run(&cluster, "node update --availability drain host2")?;
+    let text = FILE.replace("CLIENT", &CLIENT.to_string());
+    let file = write(&cluster, "guards.yaml", &text)?;
+    let deploy = [
+        "stack",
+        "deploy",
+        "--rollback-on-failure",
+        "-c",
+        &file,
+        "staging",
+    ];
+    write_users(&cluster, "first")?;
+    cluster.swarmlet(&deploy)?;
+
+    let worker = &cluster.hosts[1];
+    cluster.kill_daemon(worker)?;
+    cluster.swarmlet(&deploy)?;
+    write_users(&cluster, "second")?;
+    for command in [
+        &deploy[..],
+        &["service", "update", "--wait-timeout", "8s", "staging_web"],
+    ] {
+        let refusal = format!("{:?}", cluster.swarmlet(command));
+        ensure!(
+            refusal.contains("host2") && refusal.contains("but its host answers"),
+            "{refusal}"
+        );
+    }
+    for (host, status) in cluster.hosts.iter().zip([401, 200]) {
+        ensure!(curl(&cluster, host, "-u ann:first shop.test/")?.status == status);
+    }
+    cluster.start_daemon(worker)?;
+    cluster.swarmlet(&deploy)?;
+    check(&cluster, "-u ann:first shop.test/", 401)?;
+
+    write(
+        &cluster,
+        "guards.yaml",
+        &text.replace("x-basic-auth", "x-basic_auth"),
+    )?;
+    let refusal = format!("{:?}", cluster.swarmlet(&deploy));
+    ensure!(refusal.contains("would lose its guard"), "{refusal}");
+    check(&cluster, "shop.test/", 401)
 }
 
 #[test]
