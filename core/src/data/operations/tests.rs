@@ -73,6 +73,38 @@ fn owners(world: &World) -> Vec<&str> {
 }
 
 #[test]
+fn clients_wait_during_a_move_if_the_target_can_run_the_task() {
+    use Availability::{Active, Drain, Pause};
+    let waits =
+        |world: &World| crate::endpoints::derive(&world.state).listeners[0].expects_endpoint;
+    for (source, target) in [
+        (Active, Active),
+        (Drain, Active),
+        (Pause, Active),
+        (Drain, Drain),
+    ] {
+        let mut world = world(|db| db.ports = vec![crate::testing::ingress(80, 80)]);
+        world.availability(1, source);
+        settle(&mut world);
+        let plan = moving(&world, 2).unwrap().unwrap();
+        let operation = begin(&mut world, plan);
+        world.availability(2, target);
+        for action in [Action::Hold, Action::Install, Action::Succeed] {
+            assert!(take(&mut world, &operation, action));
+            assert!(waits(&world) || target == Drain, "{source:?} {action:?}");
+            world.settle();
+            let draining = world.state.tasks().find(|task| task.draining.is_some());
+            if let Some(id) = draining.map(|task| task.id.clone()) {
+                let desired = TaskState::Shutdown;
+                world.ok(Command::SetDesired { id, desired });
+            }
+            settle(&mut world);
+            assert_eq!(waits(&world), target == Active, "{source:?} {action:?}");
+        }
+    }
+}
+
+#[test]
 fn a_move_holds_the_task_and_changes_both_owners_at_once() {
     let mut world = world(|_| {});
     let plan = moving(&world, 2).unwrap().unwrap();

@@ -36,7 +36,9 @@ pub(crate) use eligible::{keeps, keeps_last, takes, wanted};
 pub use filter::{Refusal, suits};
 pub(crate) use other_hosts::{NewHost, fit_elsewhere, lacks_node};
 pub(crate) use relocation::could_take;
-pub(crate) use successor::{fits_in_place_of, has_place, needs_place_of, start_obstacle};
+pub(crate) use successor::{
+    fits_after_hold, fits_in_place_of, has_place, needs_place_of, start_obstacle,
+};
 pub(crate) use writers::{
     fencing_advice, has_awaited_writer, is_abandoned_writer, is_awaited, is_single_writer,
     possible_writers,

@@ -78,6 +78,16 @@ pub(crate) fn has_place(state: &State, task: &Task) -> bool {
     })
 }
 
+/// Whether a task waits for a move or a restore that brings its volumes to a node that can run it.
+pub(crate) fn fits_after_hold(state: &State, task: &Task) -> bool {
+    let target = state
+        .hold_of(task)
+        .and_then(|hold| state.node(hold.target.as_ref()?));
+    target.is_some_and(|node| {
+        filter::staying(state, node, task).is_ok() && fits(node, &state.load(&node.id), task)
+    })
+}
+
 /// The load that a task finds on the node of its predecessor, after the tasks that the scheduler places before it.
 fn load_after(
     state: &State,

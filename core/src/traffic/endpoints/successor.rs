@@ -4,6 +4,7 @@
 //! |---|---|
 //! | has a task that serves; it may have ended without the managers knowing yet | wait |
 //! | is updated, or its task is restarted or moved | wait |
+//! | waits for a move or a restore of its volume to a node that can run it | wait |
 //! | starts for the first time | are refused: a wrong port must not look like a slow service |
 //! | has no replicas, is removed, or does not restart its task | are refused |
 //! | keeps failing, fails its checks, or fits on no node | are refused |
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use crate::model::{NodeState, Service, Task, TaskState};
 use crate::restart_policy::is_over;
-use crate::scheduler::is_homeless;
+use crate::scheduler::{fits_after_hold, is_homeless};
 use crate::state::State;
 
 /// After more failures in a row, the next task will most likely fail too.
@@ -43,6 +44,7 @@ pub(super) fn is_expected(state: &State, service: &Service) -> bool {
     // The task may need the place of its predecessor, and its error remains for a moment after the place is free.
     let gets_a_node = |task: &Task| {
         tasks().any(|other| !other.is_member() && other.is_live() && !is_lost(state, other))
+            || fits_after_hold(state, task)
             || !is_homeless(state, task)
     };
     let mut others = members().filter(|task| !is_unplaced(task));
