@@ -4,7 +4,8 @@
 //! Each log is one file, whose name has everything that decisions need. Files are not synced, and a damaged one is
 //! skipped. No failure here stops a removal.
 
-use std::collections::VecDeque;
+mod last_lines;
+
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use swarmlet_core::model::{Task, TaskId, Timestamp};
 use swarmlet_proto::{clock, durable, v1};
 use tokio::task::spawn_blocking;
 
+use self::last_lines::LastLines;
 use crate::runtime::log::LogQuery;
 use crate::runtime::{Runtime, Scope};
 
@@ -36,14 +38,16 @@ pub(crate) async fn keep(runtime: &dyn Runtime, scope: &Scope, task: &Task, endi
     // The output of `swarmlet run` is only for its client.
     for part in task.parts().filter(|_| !task.spec.needs_client()) {
         let lines = last_lines(runtime, scope, &part.id).await;
-        let Some(last) = lines.last() else { continue };
+        let Some(last_ns) = lines.iter().map(|line| line.at_ns).max() else {
+            continue;
+        };
         let log = KeptLog {
             service: part.service_name.clone(),
             task: part.id.clone(),
             slot: task.slot,
             created_at: task.created_at,
             kept_at: clock::now(),
-            last_ns: last.at_ns,
+            last_ns,
             ending,
             bytes: 0,
         };
@@ -77,16 +81,12 @@ async fn last_lines(runtime: &dyn Runtime, scope: &Scope, task: &TaskId) -> Vec<
         .logs(scope, task, query)
         .take_until(tokio::time::sleep(READ_DEADLINE))
         .boxed();
-    let (mut lines, mut bytes) = (VecDeque::new(), 0);
+    let mut lines = LastLines::default();
     // Some log drivers cannot be read.
-    while let Some(Ok(line)) = read.next().await {
-        bytes += line.data.len();
-        lines.push_back(v1::LogLine::from(line));
-        while let Some(first) = lines.pop_front_if(|_| bytes > kept::MAX_BYTES) {
-            bytes -= first.data.len();
-        }
+    while let Some(Ok(piece)) = read.next().await {
+        lines.push(&piece);
     }
-    lines.into()
+    lines.into_pieces().map(v1::LogLine::from).collect()
 }
 
 impl KeptLogs {

@@ -17,6 +17,7 @@ use crate::kept_logs::KeptLogs;
 use crate::routing::TableSink;
 use crate::runtime::RuntimeError;
 use crate::runtime::log::{LogLine, LogQuery, now_ns};
+use crate::runtime::tail::{Piece, line_starts};
 
 /// Pause between two questions to the balancer. A thread keeps the requests of this time up to 4,000 per second.
 const POLL: Duration = Duration::from_millis(250);
@@ -45,8 +46,14 @@ pub(super) fn kept(
         }
         let mut content = logs.read(&log);
         content.lines.retain(|line| query.wants(line.at_ns));
-        let skipped = (content.lines.len() as u64).saturating_sub(*room) as usize;
-        *room -= (content.lines.len() - skipped) as u64;
+        let pieces = content
+            .lines
+            .iter()
+            .map(|line| Piece::of(&line.clone().into()));
+        let starts = line_starts(pieces);
+        let earlier = (starts.len() as u64).saturating_sub(*room) as usize;
+        *room -= (starts.len() - earlier) as u64;
+        let skipped = starts.get(earlier).copied().unwrap_or_default();
         let (Some(source), Some(first)) = (content.source, content.lines.get(skipped)) else {
             continue;
         };

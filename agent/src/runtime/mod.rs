@@ -18,6 +18,7 @@ pub(crate) mod placeholder;
 pub mod plain_files;
 pub mod process;
 pub mod socket_relay;
+pub(crate) mod tail;
 pub mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};

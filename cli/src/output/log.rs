@@ -13,6 +13,12 @@ use swarmlet_proto::v1;
 /// Displayed length of an identifier.
 const SHORT: usize = 12;
 
+/// Nodes split a line after this many bytes. A shorter piece without a line feed is the end of a container's output.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// The memory for all lines that wait for their end, to become one JSON object each. A line that needs more is shortened.
+const MAX_JOINED_BYTES: usize = 16 << 20;
+
 /// Format of the lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct LogStyle {
@@ -60,6 +66,16 @@ pub(crate) struct LogLines {
     sources: BTreeMap<String, v1::LogSource>,
     /// For each output, the task whose last line is still incomplete.
     open: [Option<String>; 2],
+    /// For JSON: the incomplete lines, by task and stream.
+    joined: BTreeMap<(String, i32), JoinedLine>,
+}
+
+/// The pieces of a line so far.
+#[derive(Debug)]
+struct JoinedLine {
+    first: v1::LogLine,
+    text: Vec<u8>,
+    omitted_bytes: usize,
 }
 
 #[derive(Serialize)]
@@ -100,13 +116,11 @@ impl LogLines {
 
     /// Formats a line and selects its output.
     pub(crate) fn line(&mut self, line: &v1::LogLine) -> (Out, Vec<u8>) {
-        let out = match line.stream() {
-            v1::LogStream::Stderr => Out::Stderr,
-            v1::LogStream::Stdout | v1::LogStream::Unspecified => Out::Stdout,
-        };
         if self.style.form == LogForm::Json {
-            return (Out::Stdout, self.json(line, out));
+            let whole = self.join(line).map(|whole| self.json(&whole));
+            return (Out::Stdout, whole.unwrap_or_default());
         }
+        let out = out_of(line);
         let mut text = Vec::with_capacity(line.data.len() + 80);
         let open = self.open[out as usize].take();
         let goes_on = open.as_deref() == Some(line.task_id.as_str());
@@ -126,6 +140,11 @@ impl LogLines {
 
     /// Terminates incomplete lines, so that other text can follow.
     pub(crate) fn end(&mut self) -> [(Out, Vec<u8>); 2] {
+        if self.style.form == LogForm::Json {
+            let lines = std::mem::take(&mut self.joined).into_values();
+            let objects = lines.flat_map(|line| self.json(&line)).collect();
+            return [(Out::Stdout, objects), (Out::Stderr, Vec::new())];
+        }
         let rest = |open: Option<String>| open.map(|_| b"\n".to_vec()).unwrap_or_default();
         let [stdout, stderr] = std::mem::take(&mut self.open);
         if self.style.form == LogForm::Raw {
@@ -192,13 +211,42 @@ impl LogLines {
         format!("{name}@{node}{}", " ".repeat(padding))
     }
 
-    fn json(&self, line: &v1::LogLine, out: Out) -> Vec<u8> {
+    /// Adds a piece to its line, and returns the line if that is complete.
+    fn join(&mut self, piece: &v1::LogLine) -> Option<JoinedLine> {
+        let held: usize = self.joined.values().map(|line| line.text.len()).sum();
+        let key = (piece.task_id.clone(), piece.stream);
+        let mut line = self.joined.remove(&key).unwrap_or_else(|| JoinedLine {
+            first: piece.clone(),
+            text: Vec::new(),
+            omitted_bytes: 0,
+        });
+        let text = piece.data.strip_suffix(b"\n").unwrap_or(&piece.data);
+        if line.text.is_empty()
+            || (line.omitted_bytes == 0 && held + text.len() <= MAX_JOINED_BYTES)
+        {
+            line.text.extend_from_slice(text);
+        } else {
+            line.omitted_bytes += text.len();
+        }
+        if piece.data.ends_with(b"\n") || piece.data.len() < PIECE_BYTES {
+            return Some(line);
+        }
+        self.joined.insert(key, line);
+        None
+    }
+
+    fn json(&self, whole: &JoinedLine) -> Vec<u8> {
+        let line = &whole.first;
         let nobody = v1::LogSource::default();
         let source = self.sources.get(&line.task_id).unwrap_or(&nobody);
-        let text = String::from_utf8_lossy(&line.data);
+        let text = String::from_utf8_lossy(&whole.text);
+        let message = match whole.omitted_bytes {
+            0 => text.into_owned(),
+            omitted => format!("{text} [shortened by {omitted} bytes]"),
+        };
         let record = Record {
             time: rfc3339(line.at_ns),
-            stream: match out {
+            stream: match out_of(line) {
                 Out::Stdout => "stdout",
                 Out::Stderr => "stderr",
             },
@@ -210,13 +258,20 @@ impl LogLines {
             name: &source.task_name,
             node: &source.node_id,
             hostname: &source.hostname,
-            message: text.strip_suffix('\n').unwrap_or(&text).to_owned(),
+            message,
             details: &line.details,
         };
         // This cannot fail: the record contains only text.
         let mut json = serde_json::to_vec(&record).unwrap_or_default();
         json.push(b'\n');
         json
+    }
+}
+
+fn out_of(line: &v1::LogLine) -> Out {
+    match line.stream() {
+        v1::LogStream::Stderr => Out::Stderr,
+        v1::LogStream::Stdout | v1::LogStream::Unspecified => Out::Stdout,
     }
 }
 
@@ -342,6 +397,31 @@ mod tests {
              \"NodeID\":\"node-of-worker1\",\"Hostname\":\"worker1\",\
              \"Message\":\"say \\\"x\\\"\",\"Details\":\"tier=web\"}\n"
         );
+    }
+
+    #[test]
+    fn json_joins_the_pieces_of_a_line_up_to_a_limit() {
+        let mut lines = lines(LogStyle {
+            form: LogForm::Json,
+            ..LogStyle::default()
+        });
+        let message = |json: &[u8]| {
+            let object: serde_json::Value = serde_json::from_slice(json).unwrap();
+            object["Message"].as_str().unwrap().to_owned()
+        };
+        let mut say = |task, text: &str| lines.line(&line(task, text, v1::LogStream::Stdout)).1;
+        let piece = "x".repeat(PIECE_BYTES);
+        assert_eq!(say(1, &piece), b"");
+        assert_eq!(message(&say(2, "other\n")), "other");
+        assert_eq!(message(&say(1, "end\n")), format!("{piece}end"));
+        assert_eq!(message(&say(1, "no line feed")), "no line feed");
+        for _ in 0..1025 {
+            assert_eq!(say(1, &piece), b"");
+        }
+        let huge = message(&say(1, "end\n"));
+        assert_eq!(&huge[MAX_JOINED_BYTES..], " [shortened by 16387 bytes]");
+        say(2, &piece);
+        assert_eq!(message(&lines.end()[0].1), piece);
     }
 
     #[test]

@@ -449,7 +449,10 @@ impl Runtime for DockerRuntime {
         task: &TaskId,
         query: LogQuery,
     ) -> BoxStream<'static, Result<LogLine, RuntimeError>> {
-        log::stream(self.clone(), scope, task, query)
+        let (runtime, scope, task) = (self.clone(), scope.clone(), task.clone());
+        super::tail::whole_lines(query, move |query| {
+            log::stream(runtime.clone(), &scope, &task, query)
+        })
     }
 
     fn container_files<'a>(

@@ -309,7 +309,10 @@ impl Runtime for ProcessRuntime {
         task: &TaskId,
         query: LogQuery,
     ) -> BoxStream<'static, Result<LogLine, RuntimeError>> {
-        log_reader::stream(TaskDir::of(scope, task), query)
+        let (scope, task) = (scope.clone(), task.clone());
+        super::tail::whole_lines(query, move |query| {
+            log_reader::stream(TaskDir::of(&scope, &task), query)
+        })
     }
 
     fn exec<'a>(
