@@ -192,7 +192,11 @@ fn encode(message: &Message, max: u16) -> Option<Vec<u8>> {
     let mut encoder = BinEncoder::new(&mut bytes);
     encoder.set_max_size(max);
     match message.emit(&mut encoder) {
-        Ok(()) => Some(bytes),
+        Ok(()) => {
+            // The encoder leaves the beginning of a record that did not fit.
+            encoder.trim();
+            Some(bytes)
+        }
         Err(error) => {
             tracing::warn!(%error, "cannot write an answer to a container");
             None

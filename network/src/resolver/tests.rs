@@ -94,6 +94,10 @@ fn answers_are_cut_off_where_the_client_wants_it() {
     assert_eq!(short.answers[..], message.answers[..short.answers.len()]);
     assert!(short.answers.len() > 20);
     assert_eq!(read(u16::MAX), message);
+    for max in 500..532 {
+        let length = read(max).to_vec().unwrap().len();
+        assert_eq!(encode(&message, max).unwrap().len(), length, "{max}");
+    }
 }
 
 #[test]
