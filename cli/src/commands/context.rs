@@ -19,6 +19,7 @@ pub(crate) fn run(command: ContextCommand, target: &Target) -> Result<()> {
                 hosts: args.hosts,
                 cluster: None,
             })?;
+            crate::remote::warn_of_overrides();
             format!("Saved in {}.\n", file.0.display())
         }
         ContextCommand::Rm => {

@@ -11,6 +11,9 @@ use crate::client::Client;
 /// The variable with hosts, separated by commas.
 const VARIABLE: &str = "SWARMLET_HOST";
 
+/// The variable behind `--socket`.
+const SOCKET_VARIABLE: &str = "SWARMLET_SOCKET";
+
 /// How the socket of this machine's daemon was chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum SocketFrom {
@@ -88,6 +91,19 @@ impl Target {
 /// No host can be used. The error names each of them.
 pub(crate) async fn connect(hosts: &[SshHost]) -> Result<Client> {
     Ok(Client::over(dial::channel(hosts).await?))
+}
+
+/// Warns of each variable that sends commands to another place than the cluster that was just saved.
+pub(crate) fn warn_of_overrides() {
+    for name in [VARIABLE, SOCKET_VARIABLE] {
+        let value = std::env::var(name).unwrap_or_default();
+        if !value.trim_matches([',', ' ']).is_empty() {
+            eprintln!(
+                "warning: {name}={value} overrides the saved hosts: run `unset {name}`, or commands in this shell \
+                 do not use them"
+            );
+        }
+    }
 }
 
 /// Flags come before variables, and both come before the saved cluster.

@@ -251,6 +251,17 @@ fn saved_hosts_are_the_default() {
     assert_eq!(laptop.ok("node0", &["context", "show"]), "ssh://node0\n");
     let flag = ["--host", "ssh://a", "-H", "b", "context", "show"];
     assert_eq!(laptop.ok("node0", &flag), "ssh://a\nssh://b\n");
+    for (name, value) in [
+        ("SWARMLET_HOST", "ssh://other"),
+        ("SWARMLET_SOCKET", "/run/other.sock"),
+    ] {
+        let mut command = laptop.command("", &["context", "use", "node0"]);
+        let output = Output::of(command.env(name, value));
+        let warning =
+            format!("warning: {name}={value} overrides the saved hosts: run `unset {name}`");
+        assert!(output.stderr.starts_with(&warning), "{output:?}");
+    }
+    assert_eq!(laptop.run("", &["context", "use", "node0"]).stderr, "");
     laptop.ok("", &["context", "rm"]);
     assert_eq!(laptop.ok("", &["context", "show"]), local);
 }

@@ -123,6 +123,7 @@ pub(crate) async fn run(args: &UpArgs, target: &Target) -> Result<ExitCode> {
             print(&format!(
                 "Saved the hosts in {path}: commands on this computer now use this cluster.\n"
             ))?;
+            crate::remote::warn_of_overrides();
         }
         if failures.is_empty() {
             print(&summary(&client).await?)?;
