@@ -101,10 +101,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<()> {
 /// One of them cannot be read.
 pub(crate) fn request(args: &ClusterRestoreArgs) -> Result<v1::RestoreClusterRequest> {
     let key = match &args.key_file {
-        Some(path) => {
-            let key = crate::small_file::text(path);
-            key.with_context(|| format!("cannot read the key from {}", path.display()))?
-        }
+        Some(path) => crate::small_file::credential("key", path)?,
         None => std::env::var(KEY_VARIABLE).unwrap_or_default(),
     };
     let mut request = v1::RestoreClusterRequest {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use swarmlet_core::model::{Availability, ClusterSpec};
 use swarmlet_daemon::is_own;
 use swarmlet_daemon::resolve::check as check_address;
@@ -150,8 +150,7 @@ where
 pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
     let token = match (args.token, args.token_file) {
         (Some(token), _) => token,
-        (None, Some(path)) => crate::small_file::text(&path)
-            .with_context(|| format!("cannot read the token from {}", path.display()))?,
+        (None, Some(path)) => crate::small_file::credential("token", &path)?,
         (None, None) => String::new(),
     };
     let token = token.trim().to_owned();

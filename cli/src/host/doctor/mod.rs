@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use swarmlet_daemon::{Layout, NodeRecord, Settings, advertise};
 
 use crate::args::host::DoctorArgs;
@@ -52,10 +52,7 @@ impl Case {
 pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
     let token = match (&args.token, &args.token_file) {
         (Some(token), _) => Some(token.clone()),
-        (None, Some(path)) => Some(
-            std::fs::read_to_string(path)
-                .with_context(|| format!("cannot read the token from {}", path.display()))?,
-        ),
+        (None, Some(path)) => Some(crate::small_file::credential("token", path)?),
         (None, None) => None,
     };
     let token = token.map(|token| token.trim().parse()).transpose()?;
