@@ -23,6 +23,8 @@
 //!
 //! `update` runs tasks again that have failed for good, as `service update` does.
 //!
+//! With the behaviours `listens` and `closes=PORT`, nodes report whether ports answer.
+//!
 //! Behaviours hold for a service or for an image. The options that say how a service is
 //! updated are in [`crate::options`].
 

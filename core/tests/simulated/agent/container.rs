@@ -29,6 +29,8 @@ pub(crate) enum Behaviour {
     NeverHealthy,
     /// They run, and every request fails.
     AnswersErrors,
+    /// They run, and their node probes their ports. All answer, except this one.
+    Probed { closed: Option<u16> },
 }
 
 impl Behaviour {
@@ -38,6 +40,10 @@ impl Behaviour {
             Some(("crash", time)) => Self::CrashesAfter(milliseconds(time)),
             Some(("exit", time)) => Self::CompletesAfter(milliseconds(time)),
             Some(("fails-first", time)) => Self::FailsFirstRun(milliseconds(time)),
+            Some(("closes", port)) => Self::Probed {
+                closed: Some(port.parse().unwrap()),
+            },
+            None if text == "listens" => Self::Probed { closed: None },
             None if text == "missing" => Self::Missing,
             None if text == "healthy" => Self::Healthy,
             None if text == "never-healthy" => Self::NeverHealthy,
@@ -70,6 +76,8 @@ pub(super) struct Container {
     pub(super) evidence: SuccessorEvidence,
     since: Timestamp,
     port: u16,
+    /// The closed targets, if the node probes them.
+    closed: Option<Vec<u16>>,
     error: Option<String>,
     /// When it got the signal to stop.
     signalled: Option<Timestamp>,
@@ -99,6 +107,7 @@ impl Container {
             evidence: SuccessorEvidence::default(),
             since: now,
             port,
+            closed: None,
             error,
             signalled: None,
             planned: None,
@@ -141,6 +150,9 @@ impl Container {
 
     /// What the program does, with or without an agent.
     pub(super) fn run(&mut self, now: Timestamp, behaviour: Behaviour) {
+        if let Behaviour::Probed { closed } = behaviour {
+            self.closed = Some(Vec::from_iter(closed));
+        }
         match (self.state, behaviour) {
             (TaskState::Running, Behaviour::CrashesAfter(ms)) if now.0 >= self.since.0 + ms => {
                 self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
@@ -209,14 +221,19 @@ impl Container {
             protocol: port.protocol,
             mode: port.mode,
         });
+        let probed = self
+            .closed
+            .as_ref()
+            .map(|closed| ContainerStatus::default().with_closed(closed));
+        let container = probed.or_else(|| self.ejected.then(ContainerStatus::default));
         TaskStatus {
             state: self.state,
             at: now,
             message: String::new(),
             error: self.error.clone(),
-            container: self.ejected.then(|| ContainerStatus {
-                ejected: true,
-                ..ContainerStatus::default()
+            container: container.map(|container| ContainerStatus {
+                ejected: self.ejected,
+                ..container
             }),
             ports: match self.state {
                 TaskState::Starting | TaskState::Running => ports.collect(),
