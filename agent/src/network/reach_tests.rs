@@ -180,13 +180,13 @@ async fn a_connect_sends_the_header_that_the_port_expects() {
         proxy_protocol: Some(ProxyProtocol::V1),
     };
     let missing = Target {
-        port: 81,
+        port: 90,
         address: None,
         ..open
     };
     let mut prober = Prober::new(&[open, missing], None, Instant::now());
     prober.connect(&[]).await;
-    assert_eq!(prober.report(None, Instant::now()), closed(&[81]));
+    assert_eq!(prober.report(None, Instant::now()), closed(&[90]));
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut received = String::new();
     stream.read_to_string(&mut received).await.unwrap();

@@ -46,6 +46,7 @@ use crate::model::{
     UpdateState, UpdateStatus,
 };
 use crate::operations;
+use crate::orchestrator::kept_ports;
 use crate::rules::STABLE_RUN;
 use crate::scheduler;
 use crate::state::State;
@@ -282,6 +283,8 @@ fn update_failure(
     // What tasks say about a later hold is not why the update has failed.
     let held_until = operations::held_until(state, service);
     let is_held = held_until.is_some_and(|end| Some(end) > status.completed_at);
+    // Other closed ports of the task are not why, either.
+    let has_lost_port = kept_ports::lost(state, service).next().is_some();
     let reason = match status.failed_task.as_ref().and_then(|id| state.task(id)) {
         // The message has only the identifier of the task.
         Some(task) if status.is_paused() => format!(
@@ -298,7 +301,7 @@ fn update_failure(
             .progress(now)
             .first_error()
         {
-            Some(error) if !is_held && !message.contains(error) => {
+            Some(error) if !is_held && !has_lost_port && !message.contains(error) => {
                 format!("service {how}: {message} ({name}: {error})")
             }
             _ => format!("service {how}: {message} ({name})"),
