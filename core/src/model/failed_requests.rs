@@ -25,7 +25,7 @@ pub struct FailedRequests {
     /// Present while most requests of the service fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<RequestOutage>,
-    /// Present while an update does not trust tasks because of their answers.
+    /// Present while tasks are suspect, and until the end of an update that has waited for any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspects: Option<SuspectTasks>,
 }
@@ -40,13 +40,13 @@ pub struct RequestOutage {
     pub totals: RequestTotals,
 }
 
-/// Tasks of a version whose requests mostly fail.
+/// Tasks whose version has not shown that it answers well.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SuspectTasks {
-    /// When the version began to fail.
-    pub since: Timestamp,
-    /// Sorted, and never empty.
+    /// When the new version began to fail; `None` if it has had no requests yet, or does not fail.
+    pub since: Option<Timestamp>,
+    /// Sorted.
     #[serde(rename = "TaskIDs")]
     pub tasks: Vec<TaskId>,
 }

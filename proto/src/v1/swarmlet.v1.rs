@@ -4085,8 +4085,8 @@ pub struct RequestOutage {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SuspectTasks {
-    #[prost(uint64, tag = "1")]
-    pub since_ms: u64,
+    #[prost(uint64, optional, tag = "1")]
+    pub since_ms: ::core::option::Option<u64>,
     #[prost(string, repeated, tag = "2")]
     pub task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -43,8 +43,18 @@ pub(super) struct Projection {
 
 impl Projection {
     pub(super) fn new(state: &State, now: Timestamp, seed: u64) -> Self {
+        let mut copy = state.clone();
+        // A plan assumes that new tasks answer well.
+        for service in state
+            .services()
+            .filter(|service| !service.failed_requests.is_empty())
+        {
+            if let Some(service) = copy.service_mut(&service.id) {
+                service.failed_requests = crate::model::FailedRequests::default();
+            }
+        }
         Self {
-            state: state.clone(),
+            state: copy,
             now,
             waited: BTreeMap::new(),
             unseen: state.tasks().map(|task| task.id.clone()).collect(),

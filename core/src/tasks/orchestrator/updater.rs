@@ -570,6 +570,7 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
         .chain(held_until)
         .fold(status.started_at, Timestamp::max);
     let patience = config.progress_deadline() + config.delay() + config.monitor();
+    let patience = patience.saturating_add(crate::failed_requests::longest_suspicion(service));
     let wrong_port = ports::misdirected(state, service).map(|(_, at)| at);
     let lost_port = kept_ports::failure(state, service).map(|lost| lost.deadline);
     let ports = wrong_port.into_iter().chain(lost_port);

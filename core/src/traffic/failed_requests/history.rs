@@ -60,24 +60,30 @@ impl History {
         last(1).errors > 0 && last(GOOD_STREAK).reaches(50)
     }
 
-    /// Whether the newest requests show that the tasks work. On a quiet site, one good request long after the last error
-    /// must do.
+    /// Whether the newest requests show that the tasks work, even if some fail.
     pub(super) fn answers_well(&self) -> bool {
+        let present = self.latest(PRESENT);
+        self.has_recovered_for(PRESENT) || (present.requests >= SAMPLE && !present.reaches(25))
+    }
+
+    /// Whether several requests have succeeded since the last error, up to this time after it. The time keeps the files of
+    /// one page from acquitting a version. On a quiet site, one good request long after the error must do.
+    pub(super) fn has_recovered_for(&self, span: Duration) -> bool {
         let steps = self.0.values().rev();
         let good = steps.take_while(|totals| totals.errors == 0);
         let streak = good.fold(0, |sum: u64, totals| sum.saturating_add(totals.requests));
         let times = self.newest().zip(self.last_error());
-        let present = self.latest(PRESENT);
-        streak >= GOOD_STREAK
-            || times.is_some_and(|(newest, error)| newest.since(error) >= KEPT)
-            || (present.requests >= SAMPLE && !present.reaches(25))
+        match times.map(|(newest, error)| newest.since(error)) {
+            Some(calm) => calm >= KEPT || (calm >= span && streak >= GOOD_STREAK),
+            None => streak >= GOOD_STREAK,
+        }
     }
 
-    fn newest(&self) -> Option<Timestamp> {
+    pub(super) fn newest(&self) -> Option<Timestamp> {
         self.0.keys().next_back().copied()
     }
 
-    fn sum(&self, span: Duration, sample: u64) -> RequestTotals {
+    pub(super) fn sum(&self, span: Duration, sample: u64) -> RequestTotals {
         let mut sum = RequestTotals::default();
         self.window(span, sample)
             .for_each(|(_, totals)| sum.add(totals));

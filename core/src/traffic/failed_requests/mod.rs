@@ -10,11 +10,14 @@
 //! ```
 //!
 //! The updater does not trust a suspect task: it keeps the old tasks, and does not complete. A version whose requests
-//! succeed is never suspect, so its update waits for nothing. Canary and blue-green have finer tests: see `rollout/release`.
+//! succeed waits for nothing, with one exception: a program that opens its port only after the monitor time would never be
+//! judged. On a busy site, its tasks are suspect until the first requests. Canary and blue-green have finer tests: see
+//! `rollout/release`.
 //!
 //! # Invariants
 //!
-//! - An update fails only on at least 20 requests of tasks that are past their warm-up, of which half have failed.
+//! - An update fails only if tasks that are past their warm-up have failed half of their latest 20 or more requests, and the
+//!   very last ones.
 //! - It does not fail if the last deployed version fails a tenth of its requests. A rejected version excuses no other.
 //! - A rollback neither waits nor fails because of answers.
 //! - Silence ends no outage, and no suspicion of a paused update. Repeating that update fails again.
@@ -23,8 +26,9 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | the leader changes | the conclusions stay, and the counts begin again |
+//! | the leader changes | the conclusions stay; the counts and the time of a suspicion begin again |
 //! | a report is lost, or a node has version 0.3 | the other requests remain a fair sample |
+//! | all requests have come during the warm-up, and have failed | the update fails: nothing shows that the version works |
 //! | the old version has had no requests | it counts as good: it was deployed |
 //! | a database fails during the update | the old tasks fail too. If they are gone, the database has the warm-up to return. |
 //! | sticky sessions tie one user with bad requests to a task | an old task has failed as well, which excuses the new version |
@@ -32,33 +36,33 @@
 mod history;
 #[cfg(test)]
 mod tests;
+mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::history::{History, KEPT, PRESENT, SAMPLE};
+use self::history::{History, SAMPLE};
+use self::update::Update;
+pub(crate) use self::update::longest_suspicion;
 use crate::command::Command;
 use crate::model::{
-    FailedRequests, FailureAction, LbPolicy, RequestOutage, RequestTotals, Service, SuspectTasks,
-    Task, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus,
+    FailedRequests, RequestOutage, RequestTotals, Service, Task, TaskId, TaskState, Timestamp,
 };
-use crate::orchestrator::{fail_update, was_deployed};
 use crate::rules;
 use crate::state::State;
 
 /// The window in which half of the requests must fail. A failure of a second or two is no verdict.
 const LASTING: Duration = Duration::from_secs(10);
 
-/// So few requests make tasks suspect. The update would otherwise complete before a quiet site has had a sample.
-const HINT: u64 = 5;
-
-/// How long a suspicion outlasts the warm-up. A version that fails only some requests may have answered the last one.
-const OVERTIME: Duration = Duration::from_secs(5);
+/// Longer than the time between two reports of a node. One whose clients ask only for a good page ends no outage.
+const OUTAGE_OVER_AFTER: Duration = Duration::from_secs(6);
 
 /// The latest requests of each task. Only the leader has them.
 #[derive(Debug, Default)]
 pub struct RequestMonitor {
     histories: BTreeMap<TaskId, History>,
+    /// When this leader began to count.
+    began: Option<Timestamp>,
 }
 
 impl RequestMonitor {
@@ -70,6 +74,7 @@ impl RequestMonitor {
         reported: &BTreeMap<TaskId, RequestTotals>,
         now: Timestamp,
     ) -> Vec<Command> {
+        let began = *self.began.get_or_insert(now);
         let mut with_errors = BTreeSet::new();
         for (id, totals) in reported.iter().filter(|(_, totals)| totals.requests > 0) {
             let Some(task) = state.task(id) else {
@@ -84,10 +89,13 @@ impl RequestMonitor {
         }
         let doubtful = state.services().filter(|service| {
             !service.removing
-                && (with_errors.contains(&service.id) || !service.failed_requests.is_empty())
+                && (with_errors.contains(&service.id)
+                    || (service.is_updating() && has_route(service))
+                    || !service.failed_requests.is_empty())
         });
         let cases = doubtful.map(|service| Case {
             histories: &self.histories,
+            began,
             state,
             service,
             now,
@@ -104,6 +112,7 @@ impl RequestMonitor {
 /// A service at one moment.
 struct Case<'a> {
     histories: &'a BTreeMap<TaskId, History>,
+    began: Timestamp,
     state: &'a State,
     service: &'a Service,
     now: Timestamp,
@@ -111,15 +120,15 @@ struct Case<'a> {
 
 impl<'a> Case<'a> {
     fn decide(&self) -> impl Iterator<Item = Command> + use<> {
-        let update = self.judged_update();
+        let update = Update::of(self);
         let found = FailedRequests {
             outage: self.outage(),
-            suspects: self.suspects(update.map(|(status, _)| status)),
+            suspects: update::suspects(self, update.as_ref()),
         };
-        let suspected = update.zip(found.suspects.as_ref());
-        let failure = suspected.and_then(|((status, old), suspects)| {
-            self.failure(suspects.since.max(status.started_at), old)
-        });
+        let since = found.suspects.as_ref().and_then(|suspects| suspects.since);
+        let failure = update
+            .zip(since)
+            .and_then(|(update, since)| update.failure(since));
         let note = (found != self.service.failed_requests).then(|| Command::NoteFailedRequests {
             id: self.service.id.clone(),
             found: Box::new(found),
@@ -128,9 +137,8 @@ impl<'a> Case<'a> {
     }
 
     fn outage(&self) -> Option<RequestOutage> {
-        let mut ports = self.service.spec.ports.iter();
         let history = self.pool(self.running());
-        if history.answers_well() || !ports.any(|port| port.options.reads_http()) {
+        if history.has_recovered_for(OUTAGE_OVER_AFTER) || !has_route(self.service) {
             return None;
         }
         let (since, totals) = (self.now, history.latest(LASTING));
@@ -140,84 +148,6 @@ impl<'a> Case<'a> {
         // A new leader has no counts of the tasks that have failed. The lower limit keeps the finding from flapping.
         let has_same_tasks = || self.running().any(|task| task.created_at <= outage.since);
         (totals.reaches(40) || (totals.requests == 0 && has_same_tasks())).then_some(outage)
-    }
-
-    /// The update whose answers count, with the requests of the last deployed version.
-    fn judged_update(&self) -> Option<(&'a UpdateStatus, RequestTotals)> {
-        let (service, spec) = (self.service, &self.service.spec);
-        let status = service.update_status.as_ref()?;
-        let is_checked = status.state == UpdateState::Updating
-            && status.release.is_none()
-            && !service.waiting
-            && spec.release.fail_on_5xx()
-            && spec.update.failure_action() != FailureAction::Continue;
-        if !is_checked {
-            return None;
-        }
-        let tasks = || self.state.tasks_of(&service.id);
-        let old = || tasks().filter(|task| was_deployed(service, task));
-        let is_sticky = matches!(spec.lb.policy(), LbPolicy::Cookie | LbPolicy::SourceHash);
-        let has_bad_user = is_sticky && old().any(|task| is_broken(self.pool([task]).latest(KEPT)));
-        let history = self.pool(old());
-        let totals = history.latest(KEPT);
-        let is_good = !totals.reaches(10) && !history.latest(LASTING).reaches(25) && !has_bad_user;
-        is_good.then_some((status, totals))
-    }
-
-    fn suspects(&self, update: Option<&UpdateStatus>) -> Option<SuspectTasks> {
-        let (service, recorded) = (self.service, &self.service.failed_requests);
-        let is_paused = service.update_status.iter().any(UpdateStatus::is_paused);
-        let is_new = |task: &&Task| !service.is_outdated(task);
-        let is_recorded = |task: &&Task| recorded.is_suspect(&task.id);
-        let earlier = recorded.suspects.as_ref().map(|suspects| suspects.since);
-        let continued = earlier.filter(|_| self.running().filter(is_new).any(|t| is_recorded(&t)));
-        let since = continued.unwrap_or(self.now);
-        let history = self.pool(self.running().filter(is_new));
-        let present = history.latest(PRESENT);
-        let has_fresh_error = (history.last_error()).is_some_and(|at| self.now.since(at) < PRESENT);
-        let begins = has_fresh_error && present.requests >= HINT && present.reaches(50);
-        let doubted = update.filter(|_| (begins || continued.is_some()) && !history.answers_well());
-        let is_suspect = |task: &&Task| match doubted {
-            Some(status) if is_new(task) => {
-                let start = task.status.at.max(since).max(status.started_at);
-                self.now < start.after(self.warm_up()).after(OVERTIME)
-            }
-            // The next update replaces the tasks of a rejected version first.
-            _ => is_recorded(task) && (is_paused || !is_new(task)),
-        };
-        let suspects = self.running().filter(is_suspect);
-        let suspects = suspects.filter(|task| !self.pool([*task]).answers_well());
-        let mut tasks: Vec<TaskId> = suspects.map(|task| task.id.clone()).collect();
-        tasks.sort_unstable();
-        let since = doubted.map(|_| since).or(earlier)?;
-        (!tasks.is_empty()).then_some(SuspectTasks { since, tasks })
-    }
-
-    /// Ends the update if its version has been suspect for the warm-up, and still fails. An update that is continued
-    /// gets the warm-up again: the same deployment may repair its database.
-    fn failure(&self, since: Timestamp, old: RequestTotals) -> Option<Command> {
-        let is_warm = |start: Timestamp| start.max(since).after(self.warm_up()) <= self.now;
-        let new = self
-            .running()
-            .filter(|task| !self.service.is_outdated(task));
-        let history = self.pool(new.filter(|task| is_warm(task.status.at)));
-        let new = history.latest(LASTING);
-        (is_broken(new) && history.keeps_failing() && !history.answers_well()).then(|| {
-            let cause = format!(
-                "failed requests: {new} got 5xx or an invalid answer from the new version, and {old} from the old one; \
-                 --update-fail-on-5xx=false turns this check off"
-            );
-            fail_update(self.state, self.service, &cause)
-        })
-    }
-
-    /// The wait for a suspect must not outlast the progress deadline, whose message would hide the cause.
-    fn warm_up(&self) -> Duration {
-        let spec = &self.service.spec;
-        match spec.update.progress_deadline() {
-            Duration::ZERO => spec.release.warm_up(),
-            deadline => spec.release.warm_up().min(deadline),
-        }
     }
 
     fn running(&self) -> impl Iterator<Item = &'a Task> + use<'a> {
@@ -234,4 +164,9 @@ impl<'a> Case<'a> {
 
 fn is_broken(totals: RequestTotals) -> bool {
     totals.requests >= SAMPLE && totals.reaches(50)
+}
+
+fn has_route(service: &Service) -> bool {
+    let mut ports = service.spec.ports.iter();
+    ports.any(|port| port.options.reads_http())
 }

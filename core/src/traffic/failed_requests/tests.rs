@@ -1,7 +1,11 @@
+use super::history::KEPT;
 use super::*;
 use crate::condition::{self, Word};
 use crate::findings::{self, FindingLevel};
-use crate::model::{PortRoute, ServiceSpec, UpdateOrder};
+use crate::model::{
+    Condition, ContainerStatus, Dependency, FailureAction, PortRoute, ServiceSpec, UpdateOrder,
+    UpdateState,
+};
 use crate::random::Random;
 use crate::round::{Heard, Rounds};
 use crate::testing::{World, ingress, service_id, spec};
@@ -20,6 +24,8 @@ struct Site {
     rate: u64,
     /// Whether every request fails, as without the database.
     is_cut_off: bool,
+    /// How many seconds new tasks need to open their port.
+    opens_after: u64,
     ticks: u64,
     sent: usize,
 }
@@ -38,6 +44,7 @@ impl Site {
             random: Random::new(1),
             rate,
             is_cut_off: false,
+            opens_after: 0,
             ticks: 0,
             sent: 0,
         };
@@ -101,16 +108,34 @@ impl Site {
             };
             if task.status.state < next {
                 self.world.report(&task.id, next);
+            } else if next == TaskState::Running && self.opens_after > 0 {
+                self.probe(&task);
             }
         }
         self.world.pass(TICK);
+    }
+
+    fn is_open(&self, task: &Task) -> bool {
+        self.world.now.since(task.status.at).as_secs() >= self.opens_after
+    }
+
+    fn probe(&mut self, task: &Task) {
+        let closed: &[u16] = if self.is_open(task) { &[] } else { &[80] };
+        let mut container = ContainerStatus::default().with_closed(closed);
+        container.probed.as_mut().unwrap().first_answer = Duration::from_secs(self.opens_after);
+        let mut status = Box::new(task.status.clone());
+        status.container = Some(container);
+        let (id, by) = (task.id.clone(), task.node.clone());
+        self.world.ok(Command::ReportTask { id, by, status });
     }
 
     fn request(&mut self) -> BTreeMap<TaskId, RequestTotals> {
         self.ticks += 1;
         let count = self.rate * self.ticks / 2 - self.rate * (self.ticks - 1) / 2;
         let serving = self.world.state.tasks();
-        let serving = Vec::from_iter(serving.filter(|task| task.is_member() && task.is_healthy()));
+        let serving = Vec::from_iter(serving.filter(|task| {
+            !task.ports.is_empty() && task.is_member() && task.is_healthy() && self.is_open(task)
+        }));
         let mut all = BTreeMap::<TaskId, RequestTotals>::new();
         for _ in (0..count).filter(|_| !serving.is_empty()) {
             self.sent += 1;
@@ -255,6 +280,7 @@ fn a_rejected_version_fails_again_and_excuses_no_other() {
     assert_eq!(site.deploy("v100").0, UpdateState::Paused);
     let (state, seconds) = site.deploy("v0");
     assert!(state == UpdateState::Completed && seconds < 10, "{seconds}");
+    site.tick();
     assert_eq!(site.service().failed_requests, FailedRequests::default());
 }
 
@@ -270,9 +296,62 @@ fn a_paused_update_continues_once_its_cause_is_gone() {
 fn a_new_leader_reaches_the_same_verdict() {
     let mut site = Site::new(2, "0", 20, start_first);
     site.start("100");
-    site.run(20);
+    site.run(30);
+    site.world.pass(Duration::from_secs(10));
     site.rounds = Rounds::default();
     assert_eq!(site.finish().0, UpdateState::Paused);
+}
+
+#[test]
+fn a_program_that_opens_its_port_late_is_judged() {
+    for edit in [|_: &mut ServiceSpec| (), start_first] {
+        for (image, expected) in [
+            ("100", UpdateState::Paused),
+            ("0/35", UpdateState::Completed),
+        ] {
+            let mut site = Site::new(1, "0", 20, edit);
+            site.opens_after = 9;
+            assert_eq!(site.deploy(image).0, expected, "{image}");
+        }
+    }
+}
+
+#[test]
+fn a_repeated_update_that_waits_for_another_service_fails_again() {
+    let mut site = Site::new(1, "0", 10, |_| ());
+    let mut database = spec("db", 1);
+    "0".clone_into(&mut database.task.containers[0].image);
+    site.world.create(2, database);
+    site.world.update(1, |spec| {
+        spec.depends_on = vec![Dependency {
+            service: "db".to_owned(),
+            condition: Condition::Started,
+        }];
+    });
+    site.run(10);
+    assert_eq!(
+        [site.deploy("100").0, site.deploy("100").0],
+        [UpdateState::Paused; 2]
+    );
+}
+
+#[test]
+fn a_warm_up_does_not_count_towards_the_progress_deadline() {
+    let mut site = Site::new(3, "0", 30, |spec| {
+        spec.update.progress_deadline = Some(Duration::from_secs(5));
+    });
+    assert_eq!(site.deploy("0/20").0, UpdateState::Completed);
+}
+
+#[test]
+fn the_files_of_one_page_acquit_no_version() {
+    let mut history = History::default();
+    let totals = |requests, errors| RequestTotals { requests, errors };
+    history.record(totals(200, 200), Timestamp(1000));
+    history.record(totals(9, 0), Timestamp(1500));
+    assert!(!history.answers_well());
+    history.record(totals(1, 0), Timestamp(3000));
+    assert!(history.answers_well() && !history.has_recovered_for(OUTAGE_OVER_AFTER));
 }
 
 #[test]
@@ -293,7 +372,7 @@ fn an_outage_is_a_finding_until_requests_succeed() {
     site.run(600);
     assert_eq!((site.word(), outages(&site)), expected);
     site.rate = 100;
-    site.run(3);
+    site.run(10);
     assert_eq!((site.word(), outages(&site)), (Word::Running, vec![]));
 }
 

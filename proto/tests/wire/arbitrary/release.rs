@@ -128,7 +128,7 @@ pub(crate) fn failed_requests() -> BoxedStrategy<FailedRequests> {
             since,
             totals: RequestTotals { requests, errors },
         });
-    let suspects = (timestamp(), vec(task_id(), 1..3))
+    let suspects = (proptest::option::of(timestamp()), vec(task_id(), 0..3))
         .prop_map(|(since, tasks)| SuspectTasks { since, tasks });
     (proptest::option::of(outage), proptest::option::of(suspects))
         .prop_map(|(outage, suspects)| FailedRequests { outage, suspects })
