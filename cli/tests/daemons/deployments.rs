@@ -1,5 +1,6 @@
 //! Deployments of stacks as a pipeline sees them: exit codes, retries, the history and rollbacks.
 
+mod failed_requests;
 mod history;
 mod releases;
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::cluster::{Cluster, free_port, wait_until};
 
-fn request(address: &str, line: &str, host: &str) -> String {
+pub(crate) fn request(address: &str, line: &str, host: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(
         stream,

@@ -153,6 +153,7 @@ services:
     x-update-canary: 25%
     x-update-bake: 8m
     x-update-warm-up: 9s
+    x-update-fail-on-5xx: false
     x-update-promote: manual
   sidecar:
     build: {dockerfile_inline: FROM base}

@@ -1,15 +1,29 @@
-//! Clients: what balancers count for releases, and the CPU that tasks use.
+//! Clients: what balancers count for tasks and releases, and the CPU that tasks use.
 
 use swarmlet_core::autoscale::CpuUse;
-use swarmlet_core::model::{ReleaseCounts, Served, TaskId};
+use swarmlet_core::endpoints::EndpointState;
+use swarmlet_core::model::{ReleaseCounts, RequestTotals, Served, TaskId};
 use swarmlet_core::release::Counted;
 use swarmlet_core::state::State;
 
 use crate::agent::Behaviour;
 use crate::simulation::Simulation;
 
-/// Sends a hundred requests to each service that has a release, by the shares of the routing table.
+/// Sends twenty requests to each task behind a route, and a hundred to each service that has a release, by the shares of
+/// the routing table.
 pub(super) fn request(simulation: &mut Simulation) {
+    let listeners = simulation.table.listeners.iter();
+    let routes = listeners.filter(|listener| listener.options.reads_http());
+    let endpoints = routes.flat_map(|route| &route.endpoints);
+    let ready = endpoints.filter(|endpoint| endpoint.state == EndpointState::Ready);
+    let totals = ready.map(|endpoint| {
+        let task = endpoint.task.clone();
+        let Served {
+            requests, errors, ..
+        } = served(&simulation.state, std::slice::from_ref(&task), 20);
+        (task, RequestTotals { requests, errors })
+    });
+    simulation.requests = totals.collect();
     let before = std::mem::take(&mut simulation.counted);
     for split in &simulation.table.splits {
         let share = u64::from(split.percent);

@@ -20,8 +20,8 @@ use swarmlet_core::diagnosis::Observation;
 use swarmlet_core::drain::Acks;
 use swarmlet_core::events::Observer;
 use swarmlet_core::model::{
-    Node, NodeId, NodeSpec, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, TaskStatus,
-    Timestamp, Version,
+    Node, NodeId, NodeSpec, RequestTotals, Service, ServiceId, ServiceSpec, Task, TaskId,
+    TaskState, TaskStatus, Timestamp, Version,
 };
 use swarmlet_core::random::Random;
 use swarmlet_core::release::Counted;
@@ -60,6 +60,9 @@ pub(crate) struct Simulation {
     /// The routing table that connected nodes have, what their balancers have counted, and what tasks use.
     pub(crate) table: endpoints::Table,
     pub(crate) counted: Vec<Counted>,
+    /// The requests that the leader has not heard of yet, and the number that it has heard of since its election.
+    pub(crate) requests: BTreeMap<TaskId, RequestTotals>,
+    pub(crate) served: BTreeMap<TaskId, u64>,
     pub(crate) cpu: BTreeMap<TaskId, CpuUse>,
     pub(crate) elections: usize,
     pub(crate) group: Option<group::Group>,
@@ -108,6 +111,8 @@ impl Simulation {
             is_traced: false,
             table: endpoints::Table::default(),
             counted: Vec::new(),
+            requests: BTreeMap::new(),
+            served: BTreeMap::new(),
             cpu: BTreeMap::new(),
             elections: 0,
             group: None,
@@ -284,6 +289,7 @@ impl Simulation {
         self.observations.clear();
         self.acks = Acks::default();
         self.rounds = Rounds::default();
+        self.served.clear();
     }
 
     /// Commands of the past arrive once more, in any order.
@@ -466,7 +472,14 @@ impl Simulation {
     fn decide(&mut self) -> Vec<Command> {
         let (now, seed) = (self.time(), self.random.next_u64());
         let is_idle = self.rounds.is_settled(&self.state, now);
-        let decisions = self.rounds.decide(&self.state, self.hear(), now, seed);
+        let heard = Heard {
+            requests: std::mem::take(&mut self.requests),
+            ..self.hear()
+        };
+        for (task, totals) in &heard.requests {
+            *self.served.entry(task.clone()).or_default() += totals.requests;
+        }
+        let decisions = self.rounds.decide(&self.state, heard, now, seed);
         // This check takes most of the time of an idle tick, so simulations with long ticks take samples.
         if is_idle && (self.tick == TICK || seed.is_multiple_of(4)) {
             let mut awake = Rounds::default();

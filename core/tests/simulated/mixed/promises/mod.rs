@@ -1,6 +1,7 @@
 //! What users rely on. The watches compare what containers really do with what the user asked for, and with what the
 //! state claims. `swarmlet_core::invariants` has the rules about the state alone.
 
+mod answers;
 mod data;
 mod healing;
 mod loader;
@@ -34,6 +35,7 @@ trait Watch {
 
 fn watches() -> Vec<Box<dyn Watch>> {
     vec![
+        Box::new(answers::AnswersDecide),
         Box::new(data::WritesToItsData),
         Box::new(data::HoldsStopTasks),
         Box::new(data::SettingsStay),

@@ -1,0 +1,53 @@
+//! Promises that a rolling update of a route judges a version by its answers.
+
+use swarmlet_core::model::{FailureAction, Service, Task, TaskState, UpdateState};
+
+use super::{Breach, Sight, Watch};
+use crate::agent::Behaviour;
+
+pub(super) struct AnswersDecide;
+
+impl Watch for AnswersDecide {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        let state_of = |service: &Service| service.update_status.as_ref().map(|s| s.state);
+        let ending = sight.before.services().filter_map(|before| {
+            let status = sight.state.service(&before.id)?.update_status.as_ref()?;
+            let has_ended = state_of(before) == Some(UpdateState::Updating)
+                && status.state != UpdateState::Updating;
+            has_ended.then_some((before, status))
+        });
+        for (service, status) in ending {
+            let tasks = || sight.before.tasks_of(&service.id);
+            let fails = |task: &&Task| Behaviour::of(task) == Some(Behaviour::AnswersErrors);
+            let (old, new): (Vec<&Task>, Vec<&Task>) =
+                (tasks().filter(fails)).partition(|task| service.is_outdated(task));
+            let name = service.spec.name.clone();
+            if status.message.contains("failed requests") && new.is_empty() {
+                breaches.push(Breach::new("no sound version fails for its answers", name));
+                continue;
+            }
+            let is_checked = service.release().is_none()
+                && service.spec.update.failure_action() != FailureAction::Continue
+                && service
+                    .spec
+                    .ports
+                    .iter()
+                    .any(|port| port.options.reads_http());
+            let has_served = |task: &&Task| {
+                task.status.state == TaskState::Running
+                    && sight
+                        .simulation
+                        .served
+                        .get(&task.id)
+                        .is_some_and(|&requests| requests >= 200)
+            };
+            if status.state == UpdateState::Completed
+                && is_checked
+                && old.is_empty()
+                && new.iter().any(has_served)
+            {
+                breaches.push(Breach::new("an update to a broken version fails", name));
+            }
+        }
+    }
+}
