@@ -80,7 +80,7 @@ pub(super) fn hasten(state: &mut State, change: Change, id: &ServiceId) -> Outco
     let changed = stop_waiting(state, change, id)?;
     release::skip(state, change, id);
     let service = find(state, id)?;
-    if service.version == change.index {
+    if service.version == change.index && !rules::kept_ports::undoes_success(state, service) {
         let kept_ports = rules::kept_ports::unopened(state, service, &service.spec.ports);
         set_kept_ports(state, id, kept_ports);
     }
@@ -368,7 +368,11 @@ pub(super) fn roll_back(
     let unprepared = unprepared_version(state, service);
     let former_ports = rules::handover::former_ports(state, Some(service), &spec.ports);
     let addresses = network::addresses(state, &spec, &service.addresses)?;
-    let kept_ports = rules::kept_ports::unopened(state, service, &spec.ports);
+    let kept_ports = if previous.is_some() {
+        rules::kept_ports::for_update(state, service, &spec.ports, change.at)
+    } else {
+        rules::kept_ports::unopened(state, service, &spec.ports)
+    };
     let service = state
         .service_mut(id)
         .ok_or_else(|| Rejection::ServiceNotFound(id.clone()))?;

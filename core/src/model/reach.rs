@@ -126,12 +126,15 @@ impl Task {
 
     /// When a running task has had the usual time to open all its ports.
     pub(crate) fn ports_due_at(&self) -> Timestamp {
+        self.status.at.after(self.time_for_ports())
+    }
+
+    /// How long its program may take to open all its ports, judging by the first one.
+    pub(crate) fn time_for_ports(&self) -> Duration {
         let first_answer = self
             .probed()
             .map_or(Duration::ZERO, |probed| probed.first_answer);
-        self.status
-            .at
-            .after(OPENING.max(first_answer.saturating_add(FOLLOWING)))
+        OPENING.max(first_answer.saturating_add(FOLLOWING))
     }
 
     /// The port that the program must open for a target. A task without an address shares the ports of its node.

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::is_in_force;
-use crate::model::{PortSpec, Protocol, Service, Task, Timestamp};
+use crate::model::{
+    DeploymentState, NAMESPACE_LABEL, PortSpec, Protocol, Service, Task, Timestamp,
+};
 use crate::state::State;
 
 /// The schema in which nodes report ports that come and go, and updates record their kept ports.
@@ -54,8 +56,8 @@ pub(crate) fn for_update(
     owed.into_iter().collect()
 }
 
-/// The kept ports that no task has opened, as targets of these ports. A rollback asks for no others: the version that it
-/// restores may never have had the ports of its successor.
+/// The kept ports that no task has opened, as targets of these ports. The rollback of a failure asks for no others: the
+/// version that it restores may never have had the ports of its successor, and must return anyway.
 pub(crate) fn unopened(state: &State, service: &Service, ports: &[PortSpec]) -> Vec<u16> {
     let mut targets = recorded(service);
     for task in state.tasks_of(&service.id).filter(|task| task.is_member()) {
@@ -68,6 +70,18 @@ pub(crate) fn unopened(state: &State, service: &Service, ports: &[PortSpec]) -> 
     successors(&service.spec.ports, &targets, ports)
         .into_iter()
         .collect()
+}
+
+/// Whether the rollback of a service's stack undoes a deployment that has succeeded. It is then an update like any other.
+pub(crate) fn undoes_success(state: &State, service: &Service) -> bool {
+    let stack = service.spec.labels.get(NAMESPACE_LABEL);
+    let history = stack.map(|stack| state.history(stack)).unwrap_or_default();
+    let undone = history
+        .iter()
+        .rfind(|deployment| deployment.restores.is_none());
+    undone.is_some_and(|deployment| {
+        deployment.state != DeploymentState::Running && deployment.failure.is_none()
+    })
 }
 
 fn recorded(service: &Service) -> Targets {

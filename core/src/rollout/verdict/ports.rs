@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Aim, Case, Report, Verdict};
-use crate::model::{ClosedPort, PortMode, PortSpec, Protocol, Reach, Service, Task, Timestamp};
+use crate::model::{
+    ClosedPort, Node, PortMode, PortSpec, Protocol, Reach, Service, Task, Timestamp,
+};
 use crate::orchestrator::kept_ports;
+use crate::rules;
 use crate::state::State;
 
 /// How long a task may listen on no port at all. Many programs have no health check, and need this long to start.
@@ -51,7 +54,7 @@ pub(super) fn judge(case: &Case<'_>, running: &[&Task], report: &mut Report) {
     let awaited_until = |(task, port): &(&Task, ClosedPort)| {
         let limit = match (is_served, port.listens_elsewhere()) {
             _ if task.answering_targets().next().is_some() => {
-                return further_until(service, running, task, port.target, &ranges);
+                return further_until(case, running, task, port.target, &ranges);
             }
             (false, true) => ELSEWHERE.max(case.goal.patience),
             (false, false) => SILENT.max(case.goal.patience),
@@ -118,13 +121,20 @@ fn is_in(ranges: &[Vec<u16>], target: u16) -> bool {
 /// Until when a closed port of a task is awaited whose other ports answer. A port gets the usual time when it is first
 /// published. If it has opened then, it is a kept port of later updates; if not, they do not wait for it again.
 fn further_until(
-    service: &Service,
+    case: &Case<'_>,
     running: &[&Task],
     task: &Task,
     target: u16,
     ranges: &[Vec<u16>],
 ) -> Timestamp {
-    let is_on_request = is_in(ranges, target) || was_published(service, target);
+    // Nodes of version 0.3 report no history, so their tasks keep no port.
+    let has_history = |node: &Node| node.description.schema >= rules::kept_ports::SCHEMA;
+    let was_awaited = (was_published(case.tally.service, target)
+        && case.state.nodes().all(has_history))
+        || running
+            .iter()
+            .any(|other| other.ports_due_at() <= case.goal.since);
+    let is_on_request = is_in(ranges, target) || was_awaited;
     if is_on_request && !answers(running, target) {
         task.status.at.after(FURTHER)
     } else {

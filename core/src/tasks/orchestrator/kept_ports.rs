@@ -11,7 +11,7 @@
 //!
 //! - A port stays in the record until an update completes with a task that answers on it, or until it is no longer
 //!   published. A repeated or another bad version therefore fails, too.
-//! - A rollback needs only the ports that were lost.
+//! - The rollback of a failed update needs only the ports that were lost.
 //!
 //! # Failures
 //!
@@ -101,7 +101,8 @@ pub(crate) fn lost<'a>(
     })
 }
 
-/// The usual time, unless the user has set a longer progress deadline, or the deployment waits longer.
+/// The usual time, unless the user has set a longer progress deadline, the deployment waits longer, or the old version has
+/// started slowly too.
 fn deadline(state: &State, service: &Service, task: &Task) -> Timestamp {
     let running = state.deployments().filter(|deployment| {
         deployment.state == DeploymentState::Running
@@ -109,7 +110,12 @@ fn deadline(state: &State, service: &Service, task: &Task) -> Timestamp {
     });
     let limits = running.map(|deployment| deployment.patience);
     let limits = limits.chain(service.update_config().progress_deadline);
-    let ends = limits.map(|limit| task.status.at.after(limit));
+    let old = state
+        .tasks_of(&service.id)
+        .filter(|other| service.is_outdated(other));
+    let ends = limits
+        .chain(old.map(Task::time_for_ports))
+        .map(|limit| task.status.at.after(limit));
     ends.fold(task.ports_due_at(), Timestamp::max)
 }
 

@@ -555,8 +555,12 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
     let config = service.update_config();
     let status = service.update_status.as_ref()?;
     let held_until = crate::hosts::excused_until(state, service);
-    if config.progress_deadline().is_zero() || held_until == Some(operations::STILL_HELD) {
+    if held_until == Some(operations::STILL_HELD) {
         return None;
+    }
+    let lost_port = kept_ports::failure(state, service).map(|lost| lost.deadline);
+    if config.progress_deadline().is_zero() {
+        return lost_port;
     }
     let last = state
         .tasks_of(&service.id)
@@ -572,7 +576,6 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
     let patience = config.progress_deadline() + config.delay() + config.monitor();
     let patience = patience.saturating_add(crate::failed_requests::longest_suspicion(service));
     let wrong_port = ports::misdirected(state, service).map(|(_, at)| at);
-    let lost_port = kept_ports::failure(state, service).map(|lost| lost.deadline);
     let ports = wrong_port.into_iter().chain(lost_port);
     ports.chain([last.after(patience)]).min()
 }

@@ -126,6 +126,9 @@ impl Site {
             if task.desired == TaskState::Running {
                 status.container = Some(self.container(&task));
             }
+            if task.desired > TaskState::Running {
+                status.container.clone_from(&task.status.container);
+            }
             let (id, by, status) = (task.id, task.node, Box::new(status));
             self.world.ok(Command::ReportTask { id, by, status });
         }
@@ -302,9 +305,39 @@ fn a_port_that_comes_and_goes_or_never_opened_does_not_count() {
 }
 
 #[test]
-fn a_rollback_needs_no_port_that_only_the_later_version_had() {
+fn the_rollback_of_a_working_version_keeps_its_ports() {
     let mut site = Site::new("bad", 2, |_| {});
     assert_eq!(site.deploy("good"), Ok(()));
-    assert_eq!(site.roll_back(), Ok(()));
-    assert_eq!(site.deploy("worse"), Ok(()));
+    assert_lost(site.roll_back(), 80);
+    assert_eq!(site.change("bad", |spec| spec.ports.truncate(1)), Ok(()));
+}
+
+#[test]
+fn a_lost_port_ends_an_update_without_a_progress_deadline() {
+    let mut site = Site::new("good", 1, |spec| {
+        spec.update.progress_deadline = Some(Duration::ZERO);
+    });
+    assert_lost(site.deploy("bad"), 80);
+}
+
+#[test]
+fn a_version_may_start_as_slowly_as_the_one_before() {
+    let mut site = Site::new("good", 1, |spec| {
+        spec.update.order = Some(UpdateOrder::StartFirst)
+    });
+    assert_eq!(site.deploy("slow"), Ok(()));
+    let again = site.change("slow", |spec| {
+        spec.task.force_update += 1;
+        spec.update.order = Some(UpdateOrder::StopFirst);
+        spec.update.failure_action = Some(FailureAction::Rollback);
+    });
+    assert_eq!(again, Ok(()));
+}
+
+#[test]
+fn scaling_does_not_wait_for_a_port_that_has_never_opened() {
+    let mut site = Site::new("bad", 1, |_| {});
+    site.world.scale(1, 2);
+    assert_eq!(site.wait(Aim::Tasks), Ok(()));
+    assert!(site.took < 15, "{} s", site.took);
 }
