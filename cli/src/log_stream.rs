@@ -26,6 +26,9 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(20);
 /// Number of lines to show of a container that made an update fail.
 const LAST_LINES: u64 = 10;
 
+/// Only the end of a longer line is shown there. A progress bar may make the whole log one line.
+const MAX_LINE_BYTES: usize = 2000;
+
 /// Prints the last lines of a task that made an update fail, to stderr because they are not
 /// data. Prints nothing if the task wrote nothing, for example because it never started.
 pub(crate) async fn show_last(client: &Client, task: &TaskId) {
@@ -40,14 +43,15 @@ pub(crate) async fn show_last(client: &Client, task: &TaskId) {
         ..v1::ReadLogsRequest::default()
     };
     let mut lines = LogLines::new(LogStyle::default());
-    let mut begun = false;
+    let (mut output, mut line_start) = (Vec::new(), 0);
     let write = |_: Out, text: &[u8]| {
-        if !begun && !text.is_empty() {
-            begun = true;
-            eprintln!("The last lines of task {task}:");
-        }
-        for line in String::from_utf8_lossy(text).lines() {
-            eprintln!("{}", plain(line));
+        for piece in text.split_inclusive(|byte| *byte == b'\n') {
+            output.extend_from_slice(piece);
+            let surplus = (output.len() - line_start).saturating_sub(MAX_LINE_BYTES);
+            output.drain(line_start..line_start + surplus);
+            if piece.ends_with(b"\n") {
+                line_start = output.len();
+            }
         }
         Ok(())
     };
@@ -55,7 +59,14 @@ pub(crate) async fn show_last(client: &Client, task: &TaskId) {
         let mut stream = LogStream::open(client, request).await?;
         copy(&mut stream, &mut lines, Some(SILENCE), write).await
     };
-    if let Err(error) = shown.await {
+    let result = shown.await;
+    if !output.is_empty() {
+        eprintln!("The last lines of task {task}:");
+    }
+    for line in String::from_utf8_lossy(&output).lines() {
+        eprintln!("{}", plain(line));
+    }
+    if let Err(error) = result {
         eprintln!("warning: cannot read the last lines of task {task}: {error:#}");
     }
 }

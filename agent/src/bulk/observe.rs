@@ -18,6 +18,9 @@ const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The number of lines that explain the end of a container.
 const LAST_LINES: u64 = 5;
 
+/// A line may be the whole log, as with a progress bar.
+const MAX_OUTPUT_BYTES: usize = 64 << 10;
+
 /// Where a running container listens, or the last lines of one that has ended.
 pub(super) async fn container(
     runtime: &dyn Runtime,
@@ -39,9 +42,12 @@ pub(super) async fn container(
         ..LogQuery::default()
     };
     let mut lines = runtime.logs(scope, &task, query);
+    let mut output = Vec::new();
     while let Some(Ok(line)) = lines.next().await {
-        reply.output.push_str(&String::from_utf8_lossy(&line.data));
+        output.extend_from_slice(&line.data);
+        output.drain(..output.len().saturating_sub(MAX_OUTPUT_BYTES));
     }
+    reply.output = String::from_utf8_lossy(&output).into_owned();
     Ok(reply)
 }
 
