@@ -42,6 +42,14 @@ pub(crate) fn check(service: &Item<'_>, spec: &ServiceSpec, running: &[ServiceSp
                  port, or remove this key to end the guard",
                 spec.name
             ));
+        } else if is_in_port
+            && is_misspelt(field.name, "x-host")
+            && let Some(guard) = guards::lost_with_name(running, spec)
+        {
+            field.error(format!(
+                "the key has no effect, and service {} would lose the guard {} of its name: write x-host",
+                spec.name, guard.compose_key
+            ));
         } else if let Some(RouteOption { compose_key, .. }) = meant {
             field.warn(match (is_in_port, field.name == compose_key) {
                 (true, _) => format!("the key has no effect: did you mean {compose_key}?"),

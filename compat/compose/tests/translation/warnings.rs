@@ -230,3 +230,29 @@ fn a_key_that_is_meant_as_a_guard_is_an_error_only_if_the_guard_would_end() {
         assert!(error.contains("did you mean x-allow?"), "{error}");
     }
 }
+
+#[test]
+fn a_misspelt_name_is_an_error_if_the_route_has_its_guard_from_that_name() {
+    let file = |keys: &str| format!("image: i, ports: [{{published: 80, target: 80, {keys}}}]");
+    let spec = |keys: &str, name: &str| {
+        let stack = translated(&Deployed::default(), &file(keys)).unwrap();
+        let mut services = stack.services.into_iter();
+        let mut spec = services.find(|one| one.spec.name == "s_a").unwrap().spec;
+        name.clone_into(&mut spec.name);
+        spec
+    };
+    for (guard, is_refused) in [(", x-allow: '::1'", true), ("", false)] {
+        let deployed = Deployed {
+            services: vec![
+                spec(&format!("x-host: a.test{guard}"), "other"),
+                spec("x-host: a.test, x-path: /api", "s_a"),
+            ],
+            ..Deployed::default()
+        };
+        let result = translated(&deployed, &file("x-hosts: a.test, x-path: /api"));
+        assert_eq!(
+            result.is_err_and(|error| error.contains("write x-host")),
+            is_refused
+        );
+    }
+}

@@ -79,6 +79,26 @@ pub fn gap<'a>(
     ))
 }
 
+/// The guard that a running route of this service has under its name, and would lose if it answered for
+/// all names instead.
+#[must_use]
+pub fn lost_with_name(running: &[ServiceSpec], spec: &ServiceSpec) -> Option<RouteOption> {
+    let before = Vec::from_iter(running);
+    let own = running.iter().find(|other| other.name == spec.name)?;
+    let nameless = || {
+        spec.ports
+            .iter()
+            .filter(|port| port.options.names().is_empty())
+    };
+    RouteOption::GUARDS.into_iter().find(|&guard| {
+        own.ports.iter().any(|old| {
+            let mut names = old.options.names().iter();
+            names.any(|name| is_guarded(&before, old, name, guard))
+                && nameless().any(|new| new.has_number_of(old) && !new.options.has(guard))
+        })
+    })
+}
+
 fn losses<'a>(
     services: &[&'a Service],
     changed: &[&'a ServiceSpec],
@@ -97,14 +117,19 @@ fn losses<'a>(
         if !ports(&before).any(has_guard) {
             continue;
         }
-        let heirs = Vec::from_iter(ports(&before).filter(|it| !has_guard(it)).cloned());
+        let heirs = Vec::from_iter(ports(&before).filter(|it| !has_guard(it)));
         for spec in &after {
             let lost = spec.ports.iter().filter(|port| {
-                port.is_among(&heirs)
-                    && names(port).into_iter().any(|name| {
-                        is_guarded(&before, port, name, guard)
-                            && !is_guarded(&after, port, name, guard)
-                    })
+                names(port).into_iter().any(|name| {
+                    let is_same = |heir: &&PortSpec| {
+                        heir.has_number_of(port)
+                            && heir.options.prefix() == port.options.prefix()
+                            && names(heir).contains(&name)
+                    };
+                    heirs.iter().any(is_same)
+                        && is_guarded(&before, port, name, guard)
+                        && !is_guarded(&after, port, name, guard)
+                })
             });
             losses.extend(lost.map(|port| (*spec, port, guard)));
         }

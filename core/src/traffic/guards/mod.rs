@@ -40,7 +40,7 @@ use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
 pub use delivery::{GuardChanges, GuardDelivery};
-pub use inherited::{check_removal, gap, opened};
+pub use inherited::{check_removal, gap, lost_with_name, opened};
 pub use passwords::{check_passwords, passwords};
 pub(crate) use returning::returning;
 

@@ -311,6 +311,13 @@ fn a_route_that_loses_the_guard_of_another_one_is_named() {
             check_removal(world.state.services(), changed, is_removed, |_| false).is_err()
         };
         assert_eq!(is_refused(&[], &["web"]), expected == 1, "{heir}");
+        let mut retargeted = site("api", &[heir]);
+        retargeted.ports[0].target += 1;
+        assert_eq!(
+            is_refused(&[&retargeted], &["web"]),
+            expected == 1,
+            "{heir}"
+        );
         assert!(!is_refused(&[], &["web", "api"]));
         assert!(!is_refused(&[&site("web", &["c.test/"])], &[]));
 
