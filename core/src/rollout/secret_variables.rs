@@ -85,7 +85,8 @@ pub fn stays_text(
     };
     Some(format!(
         "warning: {{{{secret {name:?}}}}} in {place} stays text, and the program gets no secret: {first}let a shell read \
-         the file, as in sh -c 'exec PROGRAM \"$(cat {path})\"'. In a Compose file, write $$ for $"
+         the file, as in sh -c 'exec PROGRAM \"$(cat {path})\"', with the image's entrypoint before \
+         PROGRAM. In a Compose file, write $$ for $"
     ))
 }
 
