@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarmlet_core::backup_schedule::last_backup;
 use swarmlet_core::model::{Resources, Task, Timestamp, Volume};
 use swarmlet_core::state::State;
 use swarmlet_lb::metrics::{Labels, Page, signed};
@@ -172,17 +173,17 @@ fn backups(page: &mut Page, state: &State, now: Timestamp) {
     by_volume(
         "volume_has_backup",
         "Whether a backup of the volume's data is known",
-        &|it| Some(it.last_backup.is_some().into()),
+        &|it| Some(last_backup(state, it).is_some().into()),
     );
     by_volume(
         "volume_backup_age_seconds",
         "Age of the volume's last backup",
-        &|it| Some(now.since(it.last_backup.as_ref()?.at).as_secs()),
+        &|it| Some(now.since(last_backup(state, it)?.at).as_secs()),
     );
     by_volume(
         "volume_backup_bytes",
         "Size of the volume's last backup",
-        &|it| Some(it.last_backup.as_ref()?.bytes),
+        &|it| Some(last_backup(state, it)?.bytes),
     );
     if let Some(schedule) = state.backup_schedule() {
         let help = "Age of the last complete set or, without one, of the schedule";
@@ -193,6 +194,12 @@ fn backups(page: &mut Page, state: &State, now: Timestamp) {
         );
         let help = "Failed attempts since the last complete set";
         page.gauge("backup_failures", help, schedule.failures);
+        let help = "Whether the destination lacks the last complete set";
+        page.gauge(
+            "backup_missing",
+            help,
+            u32::from(schedule.missing_set().is_some()),
+        );
     }
 }
 

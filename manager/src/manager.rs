@@ -66,7 +66,7 @@ use crate::peer::PeerService;
 use crate::raft::{Raft, RaftConfig};
 use crate::request::CA_LIMIT_BYTES;
 use crate::returning::{Failures, Fetcher};
-use crate::scheduled::{self, ScheduleService};
+use crate::scheduled::{self, DestinationChecks, ScheduleService};
 use crate::volumes::Volumes;
 use crate::{acme, aws, consistency, evacuation, instances, revocation, roles};
 
@@ -143,6 +143,7 @@ pub(crate) struct Inner {
     exec: ExecService,
     bulk: BulkService,
     volumes: Volumes,
+    destination_checks: DestinationChecks,
     pub(crate) return_failures: Failures,
     image_memory: Arc<Mutex<images::Memory>>,
     /// Whether an earlier request timed out while waiting for a leader.
@@ -206,7 +207,9 @@ impl Manager {
         let own = identities.identity().node.clone();
         let bulk = BulkService::new(own, raft.clone(), dialer.clone(), sessions.clone());
         let key = crate::cluster_backup::key;
+        let (destination_checks, check_requests) = DestinationChecks::new();
         let inner = Inner {
+            destination_checks,
             return_failures: Failures::default(),
             image_memory: Arc::default(),
             volumes: Volumes::new(
@@ -270,6 +273,7 @@ impl Manager {
             inner.raft.clone(),
             inner.volumes.clone(),
             inner.images(),
+            check_requests,
             stop(),
         ));
         tasks.spawn(evacuation::run(
@@ -322,6 +326,7 @@ impl Manager {
             .add_service(self.peer_server())
             .add_service(BackupSchedulesServer::new(ScheduleService(
                 inner.raft.clone(),
+                inner.destination_checks.clone(),
             )))
             .add_service(RestoresServer::new(self.restores()))
             .add_service(DispatcherServer::new(dispatcher))

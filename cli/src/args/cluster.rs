@@ -66,6 +66,12 @@ pub(crate) struct ClusterUpdateArgs {
     /// Rehearse the restore of each new backup of a volume, as `volume verify` does
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Scheduled backups")]
     pub(crate) backup_verify: Option<bool>,
+    /// End the warning about a set that the destination has lost
+    #[arg(long, help_heading = "Scheduled backups")]
+    pub(crate) backup_accept_loss: bool,
+    /// Write to the directory on the leader's own disk, although it was on a mount that is gone
+    #[arg(long, help_heading = "Scheduled backups")]
+    pub(crate) backup_accept_unmounted: bool,
     /// Number of complete scheduled backups to keep; 7 at first
     #[arg(long, value_name = "N", help_heading = "Scheduled backups")]
     pub(crate) backup_keep: Option<u32>,

@@ -45,6 +45,9 @@ pub(crate) struct VolumeBackupArgs {
     /// Shell command that reads the dump; the backup carries it for its restore
     #[arg(long, value_name = "COMMAND", requires = "dump", value_parser = command)]
     pub(crate) load: Option<String>,
+    /// Do not ask before the tasks of a volume stop that is marked with a dump
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) stop: StopFlags,
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use swarmlet_core::backup_sets::set_location;
+use swarmlet_core::backup_sets::{set_location, time_name};
 use swarmlet_core::model::{BackupSchedule, ClusterId, Timestamp};
 use swarmlet_proto::v1;
 
@@ -16,6 +16,9 @@ use crate::waiting::Wait;
 
 /// How often `run` asks for the result.
 const POLL: Duration = Duration::from_millis(500);
+
+/// The leader answers after a check of at most two seconds.
+const CHECK_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Lists backup sets, or makes one.
 ///
@@ -58,6 +61,8 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
         at: args.backup_at.clone(),
         timezone: args.backup_timezone.clone(),
         verifies: args.backup_verify,
+        accept_loss: args.backup_accept_loss,
+        accept_unmounted: args.backup_accept_unmounted,
     };
     if request == v1::ConfigureBackupsRequest::default() {
         return Ok(());
@@ -87,13 +92,7 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
     if schedule.verifies {
         eprintln!("The restore of each new backup of a volume is rehearsed.");
     }
-    if !answer.unmarked.is_empty() {
-        eprintln!(
-            "WARNING: these volumes are not backed up: {}. Add `x-backup: true` to a volume in its Compose file, or the \
-             label swarmlet.backup.VOLUME=files to its service.",
-            answer.unmarked.join(", ")
-        );
-    }
+    warn_of_unmarked(&answer.unmarked, &answer.advice);
     if !schedule.destination.is_bucket() {
         eprintln!(
             "WARNING: the directory is on the manager that leads at the time. Mount the same network file system there on \
@@ -113,6 +112,31 @@ pub(crate) async fn configure(args: &ClusterUpdateArgs, client: &Client) -> Resu
     Ok(())
 }
 
+fn warn_of_unmarked(names: &[String], advice: &str) {
+    let advice = match advice {
+        "" => {
+            "add `x-backup: true` to a volume in its Compose file, or the label swarmlet.backup.VOLUME=files to its service"
+        }
+        advice => advice,
+    };
+    if !names.is_empty() {
+        eprintln!(
+            "WARNING: these volumes are not backed up: {}. To change that: {advice}.",
+            names.join(", ")
+        );
+    }
+}
+
+/// Lets the leader look at the destination, so that the next answers count no backup that is gone.
+pub(crate) async fn check_destination(client: &Client) {
+    let request = v1::InspectBackupsRequest {
+        check_destination: true,
+    };
+    let mut schedules = client.backup_schedules();
+    // After a failure, the answers have the result of the last check.
+    drop(tokio::time::timeout(CHECK_DEADLINE, schedules.inspect_backups(request)).await);
+}
+
 /// The schedule, and the time by the cluster's clock. `None` also if the cluster is too old to have one.
 pub(crate) async fn inspect(
     client: &Client,
@@ -120,7 +144,7 @@ pub(crate) async fn inspect(
     let answer = match call(
         client
             .backup_schedules()
-            .inspect_backups(v1::InspectBackupsRequest {}),
+            .inspect_backups(v1::InspectBackupsRequest::default()),
     )
     .await
     {
@@ -142,8 +166,9 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
     let _wait = Wait::open("the backup, which continues if you interrupt this command");
     loop {
         let found = repeat(async || inspect(client).await).await?;
-        let (schedule, _) =
+        let (schedule, now) =
             found.context("scheduled backups were turned off before the backup was complete")?;
+        let lost = schedule.loss(now).map(|loss| time_name(loss.set));
         let good = schedule.last_good.filter(|good| good.set >= wanted);
         let failure = schedule
             .last_failure
@@ -155,6 +180,12 @@ async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
                 set_location(&schedule.destination, &cluster, good.set),
                 bytes(good.bytes)
             ))?;
+            if let Some(set) = lost {
+                eprintln!(
+                    "WARNING: {} has lost set {set}, or a part of it: see `swarmlet doctor`.",
+                    schedule.destination
+                );
+            }
             for volume in client.volumes(None).await? {
                 let backup = volume.last_backup.filter(|it| it.at >= good.set);
                 for warning in backup.into_iter().flat_map(|it| it.warnings) {

@@ -66,6 +66,7 @@ async fn inspect(args: &VolumeInspectArgs, client: &Client) -> Result<()> {
 }
 
 async fn users(client: &Client) -> Result<VolumeUsers> {
+    super::backup_schedule::check_destination(client).await;
     Ok(VolumeUsers {
         services: client.services().await?,
         tasks: client.tasks("", "").await?,

@@ -1,11 +1,12 @@
 //! `volume backup/restore/verify/move`. Files are read and written on this computer, and buckets by the manager.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use prost::Message;
-use swarmlet_core::model::{LastBackup, Location};
+use swarmlet_core::backup_schedule::dump_mark;
+use swarmlet_core::model::{Dump, LastBackup, Location};
 use swarmlet_core::verdict::Aim;
 use swarmlet_proto::bulk::{self, Inlet, Link, Part};
 use swarmlet_proto::v1::volume_progress::Kind;
@@ -108,6 +109,9 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
         }
         Location::Bucket { .. } => None,
     };
+    if args.dump.is_none() {
+        offer_dump(args, client).await?;
+    }
     let (output, frames) = bulk::outlet();
     let request = v1::BackUpVolumeRequest {
         name: args.volume.clone(),
@@ -130,6 +134,41 @@ async fn backup(args: &VolumeBackupArgs, client: &Client) -> Result<v1::VolumeDo
             .extend(finished.with_context(|| format!("cannot write {}", args.location))?);
     }
     Ok(done)
+}
+
+/// Names the dump of a volume's mark, and asks a user at a terminal before tasks stop for a copy of the files.
+async fn offer_dump(args: &VolumeBackupArgs, client: &Client) -> Result<()> {
+    let name = &args.volume;
+    let Some(dump) = dump_mark(&client.services().await?, name) else {
+        return Ok(());
+    };
+    let mut tasks = client.tasks("", "").await?;
+    tasks.retain(|task| task.is_member() && task.is_live() && task.volumes().contains(name));
+    // Without a task, nothing stops, and nothing could make the dump.
+    if tasks.is_empty() {
+        return Ok(());
+    }
+    let mut flags = format!("--dump {}", volume_restore::quoted(&dump.command));
+    if let Some(load) = dump
+        .load
+        .as_ref()
+        .filter(|_| dump != Dump::new(&dump.command, None))
+    {
+        flags = format!("{flags} --load {}", volume_restore::quoted(load));
+    }
+    eprintln!(
+        "WARNING: volume {name} is marked with a dump, but this command copies its files. To stop no task, add {flags}"
+    );
+    let services = BTreeSet::from_iter(tasks.iter().map(|task| task.service_name.as_str()));
+    let question = format!(
+        "The tasks of {} stop during the copy.",
+        Vec::from_iter(services).join(", ")
+    );
+    ensure!(
+        args.yes || crate::terminal::allows(&question).await?,
+        "not confirmed; nothing has changed"
+    );
+    Ok(())
 }
 
 async fn relocate(args: &VolumeMoveArgs, client: &Client) -> Result<v1::VolumeDone> {

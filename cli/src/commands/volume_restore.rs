@@ -147,7 +147,7 @@ fn commands(words: impl Iterator<Item = String>, sets: &BTreeMap<String, String>
     format!("Choose one:\n{}", Vec::from_iter(lines).join("\n"))
 }
 
-fn quoted(word: &str) -> String {
+pub(super) fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@,".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

@@ -264,3 +264,90 @@ fn slow_a_backup_that_hangs_is_not_silent() {
     let said = run.join().unwrap().stderr;
     assert!(said.contains("Waiting for the backup"), "{said}");
 }
+
+#[test]
+fn an_emptied_bucket_gets_the_new_set_and_the_loss_stays_a_finding() {
+    let (cluster, aws) = start(1);
+    cluster.ok(
+        0,
+        &words("cluster update --backup-to s3://shop --backup-keep 1"),
+    );
+    wait_for_good_set(&cluster, 0);
+    let doctor = || cluster.run(0, &["doctor"]).stdout;
+    let run = || cluster.ok(0, &words("cluster backups run")).stderr;
+    assert!(!run().contains("has lost") && !doctor().contains("has lost"));
+
+    aws.account().bucket("shop").objects.clear();
+    wait_until("the finding", || match doctor() {
+        found
+            if found.contains("s3://shop has lost set")
+                && !found.contains("the last complete set") =>
+        {
+            Ok(())
+        }
+        found => Err(found),
+    });
+    assert!(
+        cluster
+            .page(0, "/metrics")
+            .contains("\nswarmlet_backup_missing 1")
+    );
+    assert!(run().contains("has lost set"));
+    assert_eq!(sets(&cluster, 0, ""), ["complete"]);
+    assert!(doctor().contains("--backup-accept-loss"), "{}", doctor());
+    cluster.ok(0, &words("cluster update --backup-accept-loss"));
+    assert!(!doctor().contains("has lost"), "{}", doctor());
+}
+
+/// A bind mount, which has the device number of the directory that it covers.
+struct BindMount<'a>(&'a std::path::Path);
+
+impl<'a> BindMount<'a> {
+    fn new(source: &std::path::Path, target: &'a std::path::Path) -> Self {
+        rustix::mount::mount_bind(source, target).unwrap();
+        Self(target)
+    }
+}
+
+impl Drop for BindMount<'_> {
+    fn drop(&mut self) {
+        rustix::mount::unmount(self.0, rustix::mount::UnmountFlags::DETACH).unwrap();
+    }
+}
+
+#[test]
+fn as_root_a_directory_whose_mount_is_gone_gets_nothing() {
+    let (cluster, _aws) = start(1);
+    let (disk, point) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mount = BindMount::new(disk.path(), point.path());
+    let update = format!("cluster update --backup-to {}/prod", point.path().display());
+    cluster.ok(0, &words(&update));
+    wait_for_good_set(&cluster, 0);
+    let doctor = || cluster.run(0, &["doctor"]).stdout;
+    let run = words("cluster backups run");
+
+    drop(mount);
+    for line in [&run, &words(&update)] {
+        let said = cluster.fails(0, 1, line);
+        assert!(
+            said.contains("is not mounted on host1") && said.contains("--backup-accept-unmounted"),
+            "{said}"
+        );
+    }
+    assert_eq!(std::fs::read_dir(point.path()).unwrap().count(), 0);
+    assert!(
+        doctor().contains("is not mounted on the leader"),
+        "{}",
+        doctor()
+    );
+
+    let mount = BindMount::new(disk.path(), point.path());
+    assert_eq!(cluster.ok(0, &run).stderr, "");
+    assert_eq!(sets(&cluster, 0, ""), ["complete", "complete"]);
+    assert!(!doctor().contains("not mounted"), "{}", doctor());
+
+    drop(mount);
+    cluster.ok(0, &words("cluster update --backup-accept-unmounted"));
+    assert!(cluster.ok(0, &run).stderr.contains("has lost set"));
+    assert_eq!(sets(&cluster, 0, ""), ["complete"]);
+}

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use crate::message::{Log, Message, Position};
 use crate::spelling::{distance, is_misspelt};
-use crate::values;
 use crate::yaml::{Entry, Node, Value};
+use crate::{backup, values};
 
 /// A value of the merged file. Its methods report values of the wrong kind and return what there is.
 #[derive(Debug, Clone)]
@@ -101,6 +101,8 @@ impl<'a> Item<'a> {
             let meant = known.iter().filter(|key| is_misspelt(self.name, key));
             if let Some(meant) = meant.min_by_key(|key| distance(self.name, key)) {
                 self.warn(format!("the key has no effect: did you mean {meant}?"));
+            } else if is_misspelt(self.name, backup::KEY) && self.path != self.name {
+                self.warn(backup::MISPLACED);
             }
             return;
         }
@@ -120,6 +122,11 @@ impl<'a> Item<'a> {
             Some((_, known)) => self.error(format!("unknown key: did you mean {known}?")),
             None => self.error("unknown key: remove it, or start its name with x-"),
         }
+    }
+
+    /// The position of the value; `at` is that of its key.
+    pub(crate) fn value_at(&self) -> &'a Position {
+        &self.node.at
     }
 
     pub(crate) fn is_null(&self) -> bool {

@@ -6,7 +6,7 @@ use crate::files::mode;
 use crate::item::Item;
 use crate::values::{permissions, size};
 
-const KEYS: [&str; 10] = [
+const KEYS: [&str; 11] = [
     "type",
     "source",
     "target",
@@ -17,13 +17,14 @@ const KEYS: [&str; 10] = [
     "consistency",
     "image",
     "x-volume",
+    crate::backup::KEY,
 ];
 
 const NO_SELINUX: &str =
     "SELinux labels are not set: if a host enforces SELinux, label the path yourself";
 
 /// A mount before its source is resolved.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Written {
     /// `bind`, `volume`, `tmpfs`; the short form leaves it out.
     pub(crate) kind: Option<MountKind>,
@@ -107,7 +108,7 @@ fn long(item: &Item<'_>) -> Option<Written> {
                     (flag == Some(true), flag == Some(false));
             }
             "x-volume" => written.volume = field.parsed(volume_key),
-            "consistency" => {}
+            "consistency" | crate::backup::KEY => {}
             "bind" | "volume" | "tmpfs" => options(&field, &mut written),
             _ => field.unknown(&KEYS),
         }

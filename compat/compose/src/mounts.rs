@@ -12,7 +12,7 @@ use crate::mount_syntax::{Written, short_option};
 use crate::project::Project;
 use crate::service::Draft;
 use crate::volume_names::{Owner, PER_SLOT};
-use crate::{notes, paths};
+use crate::{backup, notes, paths};
 
 /// The paths on the user's machine to which a service may write.
 pub(crate) fn written_paths(service: &Item<'_>, project: &Project<'_>) -> Vec<String> {
@@ -34,14 +34,17 @@ pub(crate) fn volumes(service: &Item<'_>, draft: &mut Draft<'_>) {
     let taken: BTreeSet<String> = all
         .map(|target| target.trim_end_matches('/').to_owned())
         .collect();
-    for mount in mounts {
+    let mut marks = Vec::new();
+    for mount in &mounts {
         add(mount, &taken, draft);
+        marks.extend(backup::read(mount, draft));
     }
+    backup::label(marks, draft);
 }
 
 /// Adds a mount to the specification. `taken` are the paths in the container that have mounts.
-fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
-    let (written, item) = (mount.written, &mount.item);
+fn add(mount: &Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
+    let (written, item) = (mount.written.clone(), &mount.item);
     let (kind, is_local) = (written.kind(), written.is_local());
     let Written {
         source,
@@ -126,10 +129,6 @@ fn add(mount: Listed<'_>, taken: &BTreeSet<String>, draft: &mut Draft<'_>) {
                 options.volume.driver = volume.driver.clone();
                 options.volume.labels.extend(volume.labels.clone());
             }
-            draft
-                .spec
-                .labels
-                .extend(crate::backup::labels(&volume.item, &volume.name));
             volume.name.clone()
         }
         MountKind::Tmpfs => String::new(),
@@ -186,7 +185,7 @@ pub(crate) fn tmpfs(field: &Item<'_>, draft: &mut Draft<'_>) {
             },
         );
     }
-    for mount in mounts.into_values() {
+    for mount in mounts.values() {
         add(mount, &BTreeSet::new(), draft);
     }
 }

@@ -93,6 +93,8 @@ pub(crate) struct Project<'a> {
     pub(crate) items: BTreeMap<&'a str, Item<'a>>,
     pub(crate) log: &'a Log,
     pub(crate) shipped: RefCell<Shipped>,
+    /// The marks for backups of the services that have been read.
+    pub(crate) marks: RefCell<Vec<crate::backup::Mark>>,
     /// The absolute paths on the user's machine to which a service may write.
     pub(crate) written: BTreeSet<String>,
     /// The names of the volumes that have none in the file.
@@ -303,6 +305,7 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
         items: BTreeMap::new(),
         log,
         shipped: RefCell::default(),
+        marks: RefCell::default(),
         written: BTreeSet::new(),
         volumes: BTreeMap::new(),
         homes: Homes::default(),
@@ -326,6 +329,7 @@ fn load(reader: &Reader<'_>, deployed: Option<&Deployed>) -> Option<Stack> {
         stale::check(item, service, &project);
         guard_keys::check(item, &service.spec, &deployed.services, &project.name);
     }
+    crate::backup::check(&document, &services, &stack.services, &project);
     Some(checked(stack, &names, &services, &project))
 }
 

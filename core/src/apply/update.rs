@@ -357,8 +357,10 @@ pub(super) fn roll_back(
     spec.autoscale = service.spec.autoscale;
     spec.task.renew_credentials(&service.spec.task);
     spec.renew_port_secrets(&service.spec);
-    if rules::is_in_force(state, rules::RECOVERY) {
+    if rules::is_in_force(state, rules::CHECKED_BACKUPS) {
         spec.keep_marks(&service.spec);
+    } else if rules::is_in_force(state, rules::RECOVERY) {
+        spec.keep_backup_methods(&service.spec);
     }
     let lost = rules::guards::lost(&service.spec, &spec);
     let message = &rules::guards::with_warning(message, lost);

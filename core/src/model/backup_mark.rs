@@ -1,6 +1,9 @@
 //! Marks a volume for scheduled backups, by a label of a service that mounts it.
 //!
 //! A label of the mount would be part of the task's specification, so that marking a database would restart it.
+//!
+//! The value `false` is stored as [`NO_BACKUP_LABEL`], because managers and clients of version 0.3 refuse a specification
+//! with a value that they do not know.
 
 use std::fmt;
 
@@ -15,6 +18,9 @@ pub const BACKUP_LABEL: &str = "swarmlet.backup.";
 
 /// The same for the label with the command that loads the dump.
 pub const LOAD_LABEL: &str = "swarmlet.backup-load.";
+
+/// The beginning of the label which says that a volume needs no backup. A mark of the same volume takes precedence.
+pub const NO_BACKUP_LABEL: &str = "swarmlet.no-backup.";
 
 macro_rules! pair {
     ($name:literal) => {
@@ -128,6 +134,42 @@ impl ServiceSpec {
         })
     }
 
+    /// The sources of the mounts that need no backup.
+    pub(crate) fn skipped_sources(&self) -> impl Iterator<Item = &str> {
+        let labels = self.labels.keys();
+        labels.filter_map(|name| name.strip_prefix(NO_BACKUP_LABEL))
+    }
+
+    pub(crate) fn mounts_source(&self, source: &str) -> bool {
+        let mut mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
+        mounts.any(|mount| mount.source == source)
+    }
+
+    pub(super) fn normalize_backup_marks(&mut self) {
+        for mount in self.task.containers.iter().flat_map(|one| &one.mounts) {
+            let [mark, load, skip] = [BACKUP_LABEL, LOAD_LABEL, NO_BACKUP_LABEL]
+                .map(|prefix| format!("{prefix}{}", mount.source));
+            match self.labels.get(&mark).map(String::as_str) {
+                Some("false") => {
+                    self.labels.remove(&mark);
+                    self.labels.remove(&load);
+                    self.labels.insert(skip, "true".to_owned());
+                }
+                Some(_) => drop(self.labels.remove(&skip)),
+                None => {}
+            }
+        }
+    }
+
+    /// The name under which a label is stored, for a user who removes the label that they have added.
+    pub(crate) fn stored_label(&self, name: &str) -> String {
+        let skip = name
+            .strip_prefix(BACKUP_LABEL)
+            .map(|source| format!("{NO_BACKUP_LABEL}{source}"));
+        skip.filter(|skip| self.labels.contains_key(skip) && !self.labels.contains_key(name))
+            .unwrap_or_else(|| name.to_owned())
+    }
+
     /// Whether a mark has a load command or names a pair.
     pub(crate) fn has_load_marks(&self) -> bool {
         let mut marks = self.backup_marks();
@@ -155,7 +197,7 @@ impl ServiceSpec {
         !self.mode.is_global()
             && mounts
                 .find(|it| it.source == source)
-                .is_some_and(is_tracked)
+                .is_some_and(Mount::can_be_marked)
     }
 
     /// A mark without effect would let the user believe in a backup that is never made.
@@ -167,19 +209,27 @@ impl ServiceSpec {
             let Some(source) = label.strip_prefix(BACKUP_LABEL) else {
                 continue;
             };
-            if BackupMethod::parse(value).is_none() {
+            let mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
+            let Some(mount) = mounts.clone().find(|mount| mount.source == source) else {
+                let sources = mounts.filter(|mount| mount.can_be_marked());
+                let labels =
+                    Vec::from_iter(sources.map(|mount| format!("{BACKUP_LABEL}{}", mount.source)));
+                let advice = if labels.is_empty() {
+                    "remove the label".to_owned()
+                } else {
+                    format!("remove the label, or write {}", labels.join(" or "))
+                };
                 return invalid(format!(
-                    "invalid value {value:?} of label {label}: expected files, postgres, mariadb or dump:COMMAND"
-                ));
-            }
-            let mut mounts = self.task.containers.iter().flat_map(|one| &one.mounts);
-            let Some(mount) = mounts.find(|mount| mount.source == source) else {
-                return invalid(format!(
-                    "label {label} names a volume that service {} does not mount: correct or remove the label",
+                    "label {label} names a volume that service {} does not mount: {advice}",
                     self.name
                 ));
             };
-            if self.mode.is_global() || !is_tracked(mount) {
+            if BackupMethod::parse(value).is_none() {
+                return invalid(format!(
+                    "invalid value {value:?} of label {label}: expected false, files, postgres, mariadb or dump:COMMAND"
+                ));
+            }
+            if self.mode.is_global() || !mount.can_be_marked() {
                 return invalid(format!(
                     "cannot back up {source} of service {}: only a local volume that stays with one node can be \
                      marked; remove x-backup or the label {label}",
@@ -191,8 +241,12 @@ impl ServiceSpec {
     }
 }
 
-/// Whether the volume gets a record. One that is named after a task or a node does not.
-fn is_tracked(mount: &Mount) -> bool {
-    let varies = |part: &Part<'_>| matches!(part, Part::Placeholder(it) if it.is_of_task_or_node());
-    is_local(mount) && template(&mount.source).is_ok_and(|parts| !parts.iter().any(varies))
+impl Mount {
+    /// Whether it is a volume that gets a record. One that is named after a task or a node does not.
+    #[must_use]
+    pub fn can_be_marked(&self) -> bool {
+        let varies =
+            |part: &Part<'_>| matches!(part, Part::Placeholder(it) if it.is_of_task_or_node());
+        is_local(self) && template(&self.source).is_ok_and(|parts| !parts.iter().any(varies))
+    }
 }

@@ -1,10 +1,12 @@
 //! Where and how often the leader makes backups, and how the last ones ended.
 //! [`backup_schedule`](crate::backup_schedule) has the design.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 
+use super::last_backup::LastBackup;
 use super::location::Location;
 use super::time::{Timestamp, Version, nanoseconds};
 
@@ -39,6 +41,50 @@ pub struct BackupSchedule {
     pub last_failure: Option<BackupFailure>,
     /// The number of attempts that have failed since the last success.
     pub failures: u32,
+    /// What the leader has found at the destination.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed: Option<DestinationState>,
+}
+
+/// The mounts of a destination, and the backups that it no longer has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DestinationState {
+    /// The mount point that contains the directory, by the id of each manager that has used it.
+    pub mounts: BTreeMap<String, String>,
+    /// The last good set, while it is not there.
+    pub missing: Option<LostSet>,
+    /// A set that was missing when its successor was completed.
+    pub lost: Option<LostSet>,
+    /// The last backups of volumes that are not there.
+    pub missing_backups: Vec<MissingBackup>,
+}
+
+/// A set that was complete, and that the leader has not removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LostSet {
+    /// When it was begun.
+    pub set: Timestamp,
+    /// The size that all its objects had.
+    pub bytes: u64,
+    /// Whether some of its objects are left.
+    #[serde(rename = "Partial")]
+    pub is_partial: bool,
+    /// The mount point whose absence hides it.
+    pub unmounted: Option<String>,
+    /// When its finding ends; `None` until a later set is complete.
+    pub ends_at: Option<Timestamp>,
+}
+
+/// The last backup of a volume, which the destination no longer has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct MissingBackup {
+    /// The object that the volume's record names.
+    pub location: String,
+    /// The newest backup of the same data that is left.
+    pub earlier: Option<LastBackup>,
 }
 
 /// The time of day of a schedule.

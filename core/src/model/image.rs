@@ -54,6 +54,11 @@ impl ImageReference {
         &self.registry
     }
 
+    /// The name within the registry, such as `library/postgres`.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
     /// Whether both references differ at most in their tags and digests.
     #[must_use]
     pub fn has_repository_of(&self, other: &Self) -> bool {

@@ -83,8 +83,10 @@ pub use act::Act;
 pub use autoscale::{Autoscale, Scaling};
 pub use aws_role::RoleArn;
 pub use aws_secret::AwsSecret;
-pub use backup_mark::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL};
-pub use backup_schedule::{BackupFailure, BackupSchedule, BackupTime, GoodBackup};
+pub use backup_mark::{BACKUP_LABEL, BackupMethod, Dump, LOAD_LABEL, NO_BACKUP_LABEL};
+pub use backup_schedule::{
+    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LostSet, MissingBackup,
+};
 pub use calendar::Calendar;
 pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,

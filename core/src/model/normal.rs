@@ -43,6 +43,7 @@ impl ServiceSpec {
             container.normalize();
         }
         self.normalize_host_ports();
+        self.normalize_backup_marks();
     }
 }
 

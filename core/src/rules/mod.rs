@@ -52,6 +52,9 @@ pub(crate) const AGREEING_STAMPS: u32 = 4;
 /// The schema in which services record their failed requests.
 pub(crate) const FAILED_REQUESTS: u32 = 4;
 
+/// The schema in which the schedule records what its destination has, and a rollback keeps `x-backup: false`.
+pub(crate) const CHECKED_BACKUPS: u32 = 4;
+
 /// Whether every manager applies the rules that came with this schema.
 pub(crate) fn is_in_force(state: &State, schema: u32) -> bool {
     let cluster = state.cluster();

@@ -110,6 +110,17 @@ pub const FEATURES: &[Feature] = &[
             _ => false,
         },
     },
+    // It is never refused: the leader records nothing about the destination under an earlier schema.
+    Feature {
+        name: "checks of the destination of backups",
+        schema: crate::rules::CHECKED_BACKUPS,
+        is_used: |asked| match asked {
+            Asked::Command(Command::SetBackupSchedule { schedule, .. }) => {
+                schedule.iter().any(|schedule| schedule.observed.is_some())
+            }
+            _ => false,
+        },
+    },
     Feature {
         name: "`cluster update --notify-ping`",
         schema: crate::rules::RECOVERY,

@@ -419,8 +419,11 @@ impl Control for ControlService {
             backup_advice: name.and_then(|it| swarmlet_core::volumes::backup_advice(&state, it)),
             version: state.version().0,
             volumes: match &request.get_ref().name {
-                None => state.volumes().map(Into::into).collect(),
-                Some(name) => vec![volumes::named(&state, name)?.into()],
+                None => state
+                    .volumes()
+                    .map(|volume| volumes::shown(&state, volume))
+                    .collect(),
+                Some(name) => vec![volumes::shown(&state, volumes::named(&state, name)?)],
             },
             node_volumes: match request.get_ref().name {
                 None => state.all_node_volumes().map(Into::into).collect(),

@@ -95,6 +95,13 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings.extend(release::unseen_statuses(state, spec));
     warnings.extend(secret_variables::warnings(spec));
     warnings.extend(hosts::warning(state, spec));
+    // The client reports those of a Compose file, with their positions.
+    if !spec
+        .labels
+        .contains_key(swarmlet_core::model::NAMESPACE_LABEL)
+    {
+        warnings.extend(swarmlet_core::backup_schedule::misplaced_marks(spec));
+    }
     warnings
 }
 

@@ -31,6 +31,12 @@ impl ControlService {
             let mut warnings = ports::warnings(state, &spec);
             warnings.extend(ports::opened_routes(state, Some(&spec)));
             warnings.extend(specs::warnings(state, &spec));
+            if spec
+                .labels
+                .contains_key(swarmlet_core::model::NAMESPACE_LABEL)
+            {
+                warnings.extend(swarmlet_core::backup_schedule::misplaced_marks(&spec));
+            }
             let told = (
                 service.id.to_string(),
                 earlier.map(|status| status.started_at.0),

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use swarmlet_core::backup_schedule::last_backup;
 use swarmlet_core::model::{Constraint, ConstraintOp, NAMESPACE_LABEL, ServiceSpec, Volume};
 use swarmlet_core::operations;
 use swarmlet_core::state::State;
 use swarmlet_core::volumes::{Presence, presence};
+use swarmlet_proto::v1;
 use tonic::Status;
 
 /// Finds a volume by name.
@@ -15,6 +17,14 @@ use tonic::Status;
 pub(super) fn named<'a>(state: &'a State, name: &str) -> Result<&'a Volume, Status> {
     let volume = state.volume(name);
     volume.ok_or_else(|| Status::not_found(format!("no such volume: {name}")))
+}
+
+/// A volume for clients, without a backup that the destination has lost.
+pub(super) fn shown(state: &State, volume: &Volume) -> v1::Volume {
+    v1::Volume {
+        last_backup: last_backup(state, volume).map(Into::into),
+        ..volume.into()
+    }
 }
 
 /// Refuses to take a volume from a host whose containers may still run. `apply` cannot check this, because managers of

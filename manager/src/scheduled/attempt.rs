@@ -7,6 +7,7 @@ use swarmlet_core::backup_sets::{self, BackupSet, Item};
 use swarmlet_core::model::{BackupSchedule, ClusterId, GoodBackup, Location, Timestamp};
 use swarmlet_core::state::State;
 
+use super::destination;
 use crate::cluster_backup;
 use crate::images::ImageStore;
 use crate::raft::Raft;
@@ -23,6 +24,8 @@ pub(super) struct Attempt<'a> {
     pub(super) schedule: &'a BackupSchedule,
     pub(super) cluster: &'a ClusterId,
     pub(super) set: Timestamp,
+    /// The mount point that a directory had when the attempt began.
+    pub(super) mount: Option<String>,
 }
 
 /// How an attempt ended. Without a success and a failure, a user's backup has the set's name.
@@ -36,7 +39,7 @@ pub(super) struct Outcome {
 pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 impl Attempt<'_> {
-    pub(super) async fn run(&self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
         let mut outcome = Outcome::default();
         if let Err(error) = self.complete(&mut outcome).await {
             outcome
@@ -46,7 +49,8 @@ impl Attempt<'_> {
         outcome
     }
 
-    async fn complete(&self, outcome: &mut Outcome) -> Result<(), Failure> {
+    async fn complete(&mut self, outcome: &mut Outcome) -> Result<(), Failure> {
+        self.mount = destination::check(self.raft, &self.store).await?;
         let known = self.store.sets(&self.location()).await?.pop();
         if known.as_ref().is_some_and(|set| !set.is_scheduled()) {
             return Ok(());
@@ -64,7 +68,7 @@ impl Attempt<'_> {
         let sets = self.store.sets(&own).await?;
         let set = sets
             .iter()
-            .find(|it| it.time == self.set && it.is_complete());
+            .find(|it| it.time == self.set && it.is_scheduled() && it.is_complete());
         let set = set.ok_or_else(|| {
             format!("{own} does not list the backup that was just stored: check the server")
         })?;
@@ -99,6 +103,16 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// A set may take hours, and a mount can go meanwhile.
+    pub(super) async fn check_mount(&self) -> Result<(), Failure> {
+        match (&self.mount, destination::mounts(&self.location()).await) {
+            (Some(mount), Some(mounts)) if mounts.lacks(mount) => {
+                Err(destination::unmounted(self.raft, &self.schedule.destination, mount).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Also shows that the destination works, before any task stops.
     async fn begin(&self) -> Result<(), StoreError> {
         self.store.discard_unfinished(&self.location()).await?;
@@ -112,6 +126,7 @@ impl Attempt<'_> {
     /// Stores the cluster's backup, also if a volume has failed. `known` is the set from before this attempt.
     async fn close(&self, known: Option<&BackupSet>, outcome: &Outcome) -> Result<(), Failure> {
         let has = |item: &Item| known.is_some_and(|set| set.items.contains_key(item));
+        self.check_mount().await?;
         // A manager that no longer leads must not complete the set.
         let state = self.raft.linearizable().await?;
         if !outcome.failures.is_empty() {

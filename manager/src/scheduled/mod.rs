@@ -1,6 +1,7 @@
 //! Makes scheduled backups while this manager leads. [`swarmlet_core::backup_schedule`] has the design.
 
 mod attempt;
+mod destination;
 mod record;
 mod service;
 mod volumes;
@@ -11,7 +12,7 @@ use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{Due, due};
 use swarmlet_core::model::{BackupSchedule, OperationKind, Timestamp};
 use swarmlet_core::state::State;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -21,6 +22,7 @@ use crate::notifier;
 use crate::raft::Raft;
 use crate::volumes::Volumes;
 use attempt::{Attempt, Outcome};
+pub(crate) use destination::{CheckRequests, DestinationChecks};
 use record::change;
 pub(crate) use service::ScheduleService;
 
@@ -30,13 +32,39 @@ const ROUND: Duration = Duration::from_millis(500);
 /// Pause after the log has refused a record. The attempt is then repeated, and may stop tasks again.
 const RETRY: Duration = Duration::from_secs(10);
 
-pub(crate) async fn run(raft: Raft, volumes: Volumes, images: ImageStore, stop: CancellationToken) {
+/// Time between two checks of the destination. Each one is a request to the bucket, or wakes a disk.
+const CHECK_EVERY: Duration = Duration::from_secs(300);
+
+pub(crate) async fn run(
+    raft: Raft,
+    volumes: Volumes,
+    images: ImageStore,
+    mut requests: CheckRequests,
+    stop: CancellationToken,
+) {
     let work = async {
+        // The time and the schema of the last check as the leader. An upgrade learns the mount as soon as it may.
+        let mut checked: Option<(Instant, Option<u32>)> = None;
         loop {
-            sleep(ROUND).await;
+            let mut waiting = Vec::new();
+            if timeout(ROUND, requests.0.recv_many(&mut waiting, usize::MAX)).await == Ok(0) {
+                return;
+            }
             let (state, now) = (raft.state(), raft.now());
-            let recorded = match due(&state, now).filter(|_| leads(&raft)) {
-                None => Ok(()),
+            if !leads(&raft) || state.backup_schedule().is_none() {
+                checked = None;
+                continue;
+            }
+            let schema = state.cluster().map(|cluster| cluster.schema);
+            let is_checked =
+                checked.is_some_and(|(at, then)| at.elapsed() < CHECK_EVERY && then == schema);
+            let recorded = match due(&state, now) {
+                None if is_checked && waiting.is_empty() => Ok(()),
+                None => {
+                    check(&raft).await;
+                    checked = Some((Instant::now(), schema));
+                    Ok(())
+                }
                 Some(Due::Begin) => begin(&raft).await,
                 Some(Due::Continue(set)) => attempt(&raft, &volumes, &images, set).await,
             };
@@ -50,6 +78,35 @@ pub(crate) async fn run(raft: Raft, volumes: Volumes, images: ImageStore, stop: 
         }
     };
     stop.run_until_cancelled(work).await;
+}
+
+/// Checks the destination between attempts. A check that hangs ends when there is something else to do.
+async fn check(raft: &Raft) {
+    let destination = |state: &State| {
+        state
+            .backup_schedule()
+            .map(|schedule| schedule.destination.clone())
+    };
+    let (checked, store) = (
+        destination(&raft.state()),
+        Store::from_environment().impatient(),
+    );
+    let unwanted = async {
+        while leads(raft)
+            && destination(&raft.state()) == checked
+            && due(&raft.state(), raft.now()).is_none()
+        {
+            sleep(ROUND).await;
+        }
+    };
+    tokio::select! {
+        result = destination::check(raft, &store) => {
+            if let Err(error) = result {
+                tracing::warn!(%error, "the destination of backups is not usable");
+            }
+        }
+        () = unwanted => {}
+    }
 }
 
 async fn begin(raft: &Raft) -> Result<(), Status> {
@@ -89,6 +146,7 @@ async fn attempt(
         schedule: &schedule,
         cluster: &cluster,
         set,
+        mount: None,
     };
     let is_same =
         |it: &BackupSchedule| it.destination == schedule.destination && it.open == Some(set);

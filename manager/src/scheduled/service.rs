@@ -1,10 +1,12 @@
 //! The service `BackupSchedules`, answered by the leader.
 
+use std::fmt::Display;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarmlet_aws::store::{Store, StoreError};
-use swarmlet_core::backup_schedule::{self, Settings};
+use swarmlet_core::backup_schedule::{self, Observation, Settings};
 use swarmlet_core::backup_sets::{BackupSet, Item};
 use swarmlet_core::model::{BackupSchedule, Location, Timestamp};
 use swarmlet_core::schema::{self, Asked, FEATURES};
@@ -14,6 +16,7 @@ use swarmlet_proto::v1::backup_schedules_server::BackupSchedules;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
+use super::destination::{self, DestinationChecks};
 use super::record::change;
 use crate::forward::readable;
 use crate::raft::Raft;
@@ -25,7 +28,7 @@ const STORE_DEADLINE: Duration = Duration::from_secs(8);
 const NO_SCHEDULE: &str =
     "there are no scheduled backups: run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`";
 
-pub(crate) struct ScheduleService(pub(crate) Raft);
+pub(crate) struct ScheduleService(pub(crate) Raft, pub(crate) DestinationChecks);
 
 #[tonic::async_trait]
 impl BackupSchedules for ScheduleService {
@@ -66,6 +69,13 @@ impl BackupSchedules for ScheduleService {
         );
         schema::check(&state, FEATURES, Asked::Command(&command))
             .map_err(|error| status::of_feature(&error))?;
+        let found = self
+            .directory(
+                &state,
+                settings.destination.as_ref(),
+                request.accept_unmounted,
+            )
+            .await?;
         if let (Some(destination), Some(cluster)) = (&settings.destination, state.cluster()) {
             let own = destination.join(cluster.id.as_str());
             let tried = async {
@@ -80,7 +90,19 @@ impl BackupSchedules for ScheduleService {
                 settings.keep = Some(backup_schedule::keep_for(complete.count()));
             }
         }
-        change(&self.0, |known| configured(known, &settings)).await?;
+        let edit = |known| {
+            let mut changed = configured(known, &settings)?;
+            if let Some(schedule) = &mut changed {
+                found
+                    .iter()
+                    .for_each(|found| schedule.accept_mount(&state, found));
+                if request.accept_loss {
+                    schedule.accept_loss(now);
+                }
+            }
+            Ok(changed)
+        };
+        change(&self.0, edit).await?;
         Ok(self.shown())
     }
 
@@ -89,6 +111,9 @@ impl BackupSchedules for ScheduleService {
         request: Request<v1::InspectBackupsRequest>,
     ) -> Result<Response<v1::BackupScheduleResponse>, Status> {
         readable(&self.0, &request).await?;
+        if request.get_ref().check_destination {
+            self.1.ask(&self.0).await;
+        }
         Ok(self.shown())
     }
 
@@ -144,14 +169,45 @@ impl ScheduleService {
         state.map_err(|error| status::of_read(&error))
     }
 
+    /// Looks at a directory that a user names or accepts. A script that repeats `--backup-to` must not accept a lost mount.
+    async fn directory(
+        &self,
+        state: &State,
+        given: Option<&Location>,
+        accepts_unmounted: bool,
+    ) -> Result<Option<Observation>, Status> {
+        let known = state.backup_schedule();
+        let accepted = known
+            .filter(|_| accepts_unmounted)
+            .map(|known| &known.destination);
+        let Some(place) = given.or(accepted).filter(|place| !place.is_bucket()) else {
+            return Ok(None);
+        };
+        let store = Store::from_environment();
+        let found =
+            within_deadline(place, destination::look(&self.0, state, &store, place)).await?;
+        let path = Path::new(place.name());
+        if let Some(known) = known.filter(|_| !accepts_unmounted)
+            && let Some(mount) = known.gone_mount(&found)
+            && (path.starts_with(mount) || path.starts_with(known.destination.name()))
+        {
+            let error = destination::unmounted(&self.0, place, mount);
+            return Err(Status::failed_precondition(error));
+        }
+        Ok(Some(found))
+    }
+
     fn shown(&self) -> Response<v1::BackupScheduleResponse> {
         let state = self.0.state();
         let marked = backup_schedule::marked(&state);
         let names = state.volumes().map(|volume| volume.name.clone());
-        let (marked, unmarked) = names.partition(|name| marked.contains_key(name));
+        let (marked, mut unmarked): (_, Vec<_>) = names.partition(|name| marked.contains_key(name));
+        unmarked.retain(|name| !backup_schedule::is_skipped(&state, name));
+        let names = Vec::from_iter(unmarked.iter().map(String::as_str));
         Response::new(v1::BackupScheduleResponse {
             schedule: state.backup_schedule().map(Into::into),
             now_ms: self.0.now().0,
+            advice: backup_schedule::mark_advice(&state, &names),
             marked,
             unmarked,
         })
@@ -170,9 +226,9 @@ async fn try_out(probe: &Location) -> Result<(), StoreError> {
     store.discard_unfinished(probe).await
 }
 
-async fn within_deadline<T>(
+async fn within_deadline<T, E: Display>(
     place: &Location,
-    work: impl Future<Output = Result<T, StoreError>>,
+    work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Status> {
     match timeout(STORE_DEADLINE, work).await {
         Ok(result) => {

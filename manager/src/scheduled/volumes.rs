@@ -92,6 +92,7 @@ impl Attempt<'_> {
             ..VolumeBackup::of(name)
         };
         let (_turn, set) = (turn.acquire().await?, self.location());
+        self.check_mount().await?;
         let done = self
             .limited(
                 VOLUME_LIMIT,

@@ -133,10 +133,16 @@ impl Volumes {
             .and_then(|it| it.last_backup.as_ref());
         let is_elsewhere =
             |it: &&LastBackup| !it.location.starts_with(&prefix.join("").to_string());
-        let newer = last
-            .filter(|it| asked.set.is_none() && it.at > saved.set)
-            .filter(is_elsewhere);
+        let is_listed = |last: &LastBackup| {
+            history
+                .all()
+                .any(|saved| saved.location.to_string() == last.location)
+        };
+        let newer = last.filter(|it| asked.set.is_none() && it.at > saved.set && !is_listed(it));
         let newer = newer.map(|it| {
+            if !is_elsewhere(&it) && it.location.contains("/volumes/") {
+                return format!("A newer backup, from {}, is no longer in {prefix}.", it.at);
+            }
             let place = Some(&*it.location).filter(|it| !it.is_empty());
             format!(
                 "A newer backup, from {}, is in {}.",

@@ -1,18 +1,36 @@
 //! Converts the schedule of backups.
 
-use swarmlet_core::model::{BackupFailure, BackupSchedule, BackupTime, GoodBackup, Location};
+use swarmlet_core::model::{
+    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, Location, LostSet,
+    MissingBackup,
+};
 
 use super::field::{self, Field, nested, record};
 use crate::v1;
 
 record!(BackupSchedule {
-    version, destination, keep, last_good, last_failure, failures, at, verifies;
+    version, destination, keep, last_good, last_failure, failures, at, verifies, observed;
     interval = interval_ns, since = since_ms, requested = requested_ms, open = open_ms
 });
 record!(GoodBackup { bytes, volumes; set = set_ms, at = at_ms });
 record!(BackupFailure { reason; set = set_ms, at = at_ms });
 record!(BackupTime { time, timezone; next = next_ms });
-nested!(BackupFailure, BackupTime, GoodBackup);
+record!(DestinationState {
+    mounts,
+    missing,
+    lost,
+    missing_backups
+});
+record!(LostSet { bytes, is_partial, unmounted; set = set_ms, ends_at = ends_at_ms });
+record!(MissingBackup { location, earlier });
+nested!(
+    BackupFailure,
+    BackupTime,
+    DestinationState,
+    GoodBackup,
+    LostSet,
+    MissingBackup
+);
 
 impl Field<String> for Location {
     fn encode(&self) -> String {

@@ -129,6 +129,8 @@ const LATER: &[(u32, &Path)] = &[
     // backup_schedule.at and verifies
     (3, &[160, 480]),
     (3, &[160, 481]),
+    // backup_schedule.observed
+    (4, &[160, 482]),
     // tasks.networks.mtu
     (2, &[5, 400, 6]),
     // nodes.problems.impaired

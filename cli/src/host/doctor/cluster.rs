@@ -20,6 +20,7 @@ pub(super) async fn ask(
     client: &Client,
     nodes: &[(Node, String)],
 ) -> (Vec<findings::Finding>, Option<Finding>) {
+    backup_schedule::check_destination(client).await;
     let reason = match timeout(DEADLINE, list(client, nodes)).await {
         Ok(Ok(answer)) => return answer,
         Ok(Err(error)) => error.to_string(),

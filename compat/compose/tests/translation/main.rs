@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 mod answers;
+mod backup_marks;
 mod corpus;
 mod every_key;
 mod jobs;

@@ -21,6 +21,7 @@
 //! |---|---|
 //! | the leader dies or is replaced | the next leader discards unfinished uploads, and continues the set |
 //! | the destination fails, or a permission is missing | the attempt fails before a task stops |
+//! | the destination has lost a set, or its mount | see `destination` |
 //! | a volume's node is down, or its dump fails | the other volumes and the cluster are stored; the set stays incomplete |
 //! | attempts keep failing | pauses double up to the interval; no set is removed; `doctor` and a notification say so |
 //! | a set takes longer than the interval | the next one waits for half an interval, or for its time of day, so that tasks run in between |
@@ -28,6 +29,8 @@
 //! | the destination is changed or removed | the attempt ends; the old destination is not touched again |
 //! | the cluster is restored on a new host | nothing is due until its volumes have returned, for at most an hour |
 
+mod destination;
+mod marks;
 #[cfg(test)]
 mod tests;
 mod time_of_day;
@@ -41,6 +44,8 @@ use crate::model::{
     Placeholder, Service, Timestamp, Version, cut, template,
 };
 use crate::state::State;
+pub use destination::{Mounts, Observation, last_backup};
+pub use marks::{dump_mark, is_skipped, mark_advice, misplaced_marks};
 
 /// The settings of a user who names only the destination: the days of one week.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -276,6 +281,7 @@ pub fn configured(
             last_good: None,
             last_failure: None,
             failures: 0,
+            observed: None,
         },
     };
     time_of_day::configure(&mut schedule, known, given, now)?;
@@ -332,6 +338,9 @@ impl BackupSchedule {
     /// Records that the open set is complete.
     pub fn succeed(&mut self, good: GoodBackup) {
         let now = good.at;
+        self.observed
+            .iter_mut()
+            .for_each(|observed| observed.supersede(now));
         (self.open, self.last_good, self.failures) = (None, Some(good), 0);
         time_of_day::plan(self, now);
     }

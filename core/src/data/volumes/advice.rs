@@ -19,8 +19,10 @@ pub fn backup_advice(state: &State, name: &str) -> Option<String> {
     // Backups from before an upgrade are not in the record.
     let is_in_set = schedule
         .is_some_and(|it| it.last_good.as_ref().is_some_and(|set| set.volumes > 0))
+        && schedule.is_some_and(|schedule| schedule.missing_set().is_none())
         && backup_schedule::is_marked(state, name);
-    let Some(last) = state.volume(name).and_then(|it| it.last_backup.as_ref()) else {
+    let volume = state.volume(name);
+    let Some(last) = volume.and_then(|volume| backup_schedule::last_backup(state, volume)) else {
         return is_in_set.then(|| format!("restore its last scheduled backup with `{command}`"));
     };
     let is_default = schedule.is_some_and(|it| {

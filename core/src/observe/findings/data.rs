@@ -9,7 +9,7 @@ use crate::model::{BackupSchedule, Operation, Task, Timestamp, Volume};
 use crate::moment::ago;
 use crate::state::State;
 use crate::volumes::{self, Presence, presence};
-use crate::{backup_schedule, images};
+use crate::{backup_schedule, backup_sets, images};
 
 const BACKUPS: &str = "backups";
 const MISSING: &str = "volume-missing";
@@ -30,7 +30,10 @@ pub(super) fn find(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(shrunk(volume));
     }
     if let Some(schedule) = state.backup_schedule() {
-        found.push(age(schedule, now));
+        let is_true =
+            |age: &Finding| age.level != FindingLevel::Ok || schedule.missing_set().is_none();
+        found.extend(Some(age(schedule, now)).filter(is_true));
+        found.extend(lost(schedule, now));
         found.extend(failing(schedule));
         found.extend(unmarked(state, &in_use));
     }
@@ -97,6 +100,9 @@ fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
     let place = &schedule.destination;
     let age = |time| ago(now.since(time)).to_lowercase();
     let text = match &schedule.last_good {
+        Some(_) if schedule.missing_set().is_some() => {
+            format!("{place} lacks its last complete set")
+        }
         Some(good) => format!("the last complete set in {place} is {} old", age(good.set)),
         None => format!("{place} has no complete set yet"),
     };
@@ -114,6 +120,39 @@ fn age(schedule: &BackupSchedule, now: Timestamp) -> Finding {
         "`swarmlet volume ls` shows which volume is late, and `swarmlet cluster backups run` what fails",
     );
     found.posted("backup-overdue", "cluster", from)
+}
+
+fn lost(schedule: &BackupSchedule, now: Timestamp) -> Option<Finding> {
+    const ACCEPT: &str = "`swarmlet cluster update --backup-accept-loss`";
+    let (place, loss) = (&schedule.destination, schedule.loss(now)?);
+    let set = backup_sets::time_name(loss.set);
+    let (text, remedy) = if let Some(mount) = &loss.unmounted {
+        (
+            format!("{mount} is not mounted on the leader, so {place} lacks set {set}, and gets no new one"),
+            "mount it again; to write to the leader's own disk instead, run `swarmlet cluster update --backup-accept-unmounted`".to_owned(),
+        )
+    } else {
+        let part = if loss.is_partial { "a part of " } else { "" };
+        let cause = if place.is_bucket() {
+            "check the bucket's lifecycle rules, and who deletes there"
+        } else {
+            "check who deletes there, and that all managers have the same directory"
+        };
+        let end = match loss.ends_at {
+            Some(end) => format!("this warning ends at {end}, or with {ACCEPT}"),
+            None => "then make a new set with `swarmlet cluster backups run`".to_owned(),
+        };
+        (
+            format!("{place} has lost {part}set {set}"),
+            format!("{cause}; {end}"),
+        )
+    };
+    let found = Warning.of(BACKUPS, text, &remedy);
+    Some(
+        found
+            .posted("backup-lost", "cluster", Some(now))
+            .numbered(set),
+    )
 }
 
 /// The attempt itself reports each part that has failed. Those incidents last as long as this finding.
@@ -137,13 +176,16 @@ fn failing(schedule: &BackupSchedule) -> Option<Finding> {
 fn unmarked(state: &State, in_use: &BTreeSet<String>) -> Option<Finding> {
     let marked = backup_schedule::marked(state);
     let names = state.volumes().map(|volume| volume.name.as_str());
-    let names =
-        Vec::from_iter(names.filter(|it| in_use.contains(*it) && !marked.contains_key(*it)));
+    let names = names.filter(|name| in_use.contains(*name) && !marked.contains_key(*name));
+    let names = Vec::from_iter(names.filter(|name| !backup_schedule::is_skipped(state, name)));
     (!names.is_empty()).then(|| {
         Warning.of(
             BACKUPS,
-            format!("these volumes are in use, but not backed up: {}", names.join(", ")),
-            "add `x-backup: true` to a volume in its Compose file, or the label swarmlet.backup.VOLUME=files to its service",
+            format!(
+                "these volumes are in use, but not backed up: {}",
+                names.join(", ")
+            ),
+            &backup_schedule::mark_advice(state, &names),
         )
     })
 }

@@ -213,7 +213,8 @@ impl ServiceEdit {
             force,
             engine: _,
         } = self;
-        edit_map("label", &mut spec.labels, &remove.labels, &add.labels)?;
+        let removed = Vec::from_iter(remove.labels.iter().map(|name| spec.stored_label(name)));
+        edit_map("label", &mut spec.labels, &removed, &add.labels)?;
         ports::edit(&mut spec.ports, &remove.ports, &add.ports)?;
         spec.task.force_update = spec.task.force_update.wrapping_add(u64::from(*force));
         self.edit_task(&mut spec.task)?;

@@ -87,3 +87,68 @@ fn marked_volumes_are_backed_up_and_a_failed_dump_removes_no_set() {
     ok("cluster backups run");
     assert_eq!(sets(), ["complete [shop_data,shop_uploads]"; 2]);
 }
+
+#[test]
+fn a_path_is_marked_at_its_mount_and_a_deleted_set_does_not_count() {
+    let cluster = Cluster::with_programs().unwrap();
+    cluster.make_swarm(1).unwrap();
+    let host = &cluster.hosts[0];
+    let run = |line: &str| host.swarmlet(&Vec::from_iter(line.split(' '))).unwrap();
+    let ok = |line: &str| cluster.swarmlet(&Vec::from_iter(line.split(' '))).unwrap();
+    let (file, sets) = (
+        host.data_directory().join("compose.yaml"),
+        host.data_directory().join("sets"),
+    );
+    let deploy = |mount: &str| {
+        let keys = "image: programs, init: true, command: [sleep, '1000'], pre_start: [{command: [sleep, '0']}]";
+        fs::write(
+            &file,
+            format!("services:\n  db: {{{keys}, volumes: [{mount}]}}"),
+        )
+        .unwrap();
+        ok(&format!("stack deploy -c {} shop", file.display()));
+    };
+    deploy("'./rows:/data'");
+    let before = cluster.started().unwrap();
+    ok(&format!("cluster update --backup-to {}", sets.display()));
+    let findings = run("doctor").stdout;
+    assert!(
+        findings.contains("{type: bind, source: PATH, target: /data, x-backup: true}"),
+        "{findings}"
+    );
+    for mark in ["false", "{dump: echo rows, load: cat >/data/rows}"] {
+        deploy(&format!(
+            "{{type: bind, source: ./rows, target: /data, x-backup: {mark}}}"
+        ));
+        assert!(!run("doctor").stdout.contains("not backed up"), "{mark}");
+    }
+    assert_eq!(cluster.started().unwrap(), before, "marks replace no task");
+
+    let backup =
+        || json_lines(&ok("volume ls --format json")).unwrap()[0]["LastBackup"]["Location"].clone();
+    ok("cluster backups run");
+    let first = backup();
+    ok("cluster backups run");
+    fs::remove_file(backup().as_str().unwrap()).unwrap();
+    assert_eq!(backup(), first);
+    assert!(run("doctor").stdout.contains("has lost a part of set"));
+    let said = run("volume verify shop_rows").stderr;
+    assert!(said.contains("is no longer in"), "{said}");
+
+    let copied = run(&format!(
+        "volume backup shop_rows {}/rows.backup",
+        sets.display()
+    ));
+    assert!(
+        copied
+            .stderr
+            .contains("add --dump 'echo rows' --load 'cat >/data/rows'"),
+        "{}",
+        copied.stderr
+    );
+    assert!(
+        copied.stdout.contains("Backed up volume shop_rows"),
+        "{}",
+        copied.stderr
+    );
+}

@@ -3,7 +3,10 @@
 use proptest::option;
 use proptest::prelude::*;
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{BackupFailure, BackupSchedule, BackupTime, GoodBackup};
+use swarmlet_core::model::{
+    BackupFailure, BackupSchedule, BackupTime, DestinationState, GoodBackup, LastBackup, LostSet,
+    MissingBackup,
+};
 
 use super::{duration, one_of, text, timestamp, version};
 
@@ -24,7 +27,7 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
         next,
     });
     let fields = (
-        (option::of(at), any::<bool>()),
+        (option::of(at), any::<bool>(), option::of(observed())),
         (
             version(),
             one_of(&["/mnt/a b", "s3://shop", "s3://shop/a/ü"]),
@@ -39,7 +42,7 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
     );
     let schedule = fields.prop_map(
         |(
-            (at, verifies),
+            (at, verifies, observed),
             (version, destination, interval),
             (since, requested, open),
             (last_good, last_failure, (keep, failures)),
@@ -56,9 +59,53 @@ pub(crate) fn schedule() -> BoxedStrategy<Option<BackupSchedule>> {
             last_good,
             last_failure,
             failures,
+            observed,
         },
     );
     option::of(schedule).boxed()
+}
+
+fn observed() -> BoxedStrategy<DestinationState> {
+    let lost = || {
+        let fields = (
+            timestamp(),
+            any::<(u64, bool)>(),
+            option::of(text()),
+            option::of(timestamp()),
+        );
+        option::of(
+            fields.prop_map(|(set, (bytes, is_partial), unmounted, ends_at)| LostSet {
+                set,
+                bytes,
+                is_partial,
+                unmounted,
+                ends_at,
+            }),
+        )
+    };
+    let backup = (text(), option::of(timestamp())).prop_map(|(location, at)| MissingBackup {
+        location,
+        earlier: at.map(|at| LastBackup {
+            at,
+            ..LastBackup::default()
+        }),
+    });
+    let mounts = proptest::collection::btree_map(text(), text(), 0..3);
+    (
+        mounts,
+        lost(),
+        lost(),
+        proptest::collection::vec(backup, 0..3),
+    )
+        .prop_map(
+            |(mounts, missing, lost, missing_backups)| DestinationState {
+                mounts,
+                missing,
+                lost,
+                missing_backups,
+            },
+        )
+        .boxed()
 }
 
 pub(super) fn command() -> BoxedStrategy<Command> {
