@@ -113,7 +113,7 @@ impl Image {
         Self::of_packages("servers", &SERVERS)
     }
 
-    /// `databases`: [`servers`](Self::servers) with `mariadbd`, and bash for entrypoints.
+    /// `databases`: [`servers`](Self::servers) with `mariadbd`, Redis, and bash for entrypoints.
     ///
     /// # Errors
     ///
@@ -121,7 +121,11 @@ impl Image {
     pub fn databases() -> Result<Self> {
         let tools = ["bash", "coreutils", "diffutils", "grep", "hostname", "sed"];
         let mariadb = ["mariadb-client", "mariadb-server-core"];
-        Self::of_packages("databases", &[&SERVERS[..], &tools, &mariadb].concat())
+        let redis = ["redis-server", "redis-tools"];
+        Self::of_packages(
+            "databases",
+            &[&SERVERS[..], &tools, &mariadb, &redis].concat(),
+        )
     }
 
     /// `node`: [`servers`](Self::servers) with Node.js.

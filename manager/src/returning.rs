@@ -171,6 +171,9 @@ impl Fetcher {
         let done = self.volumes.restore(&request, &key, download.blocking());
         let done = done.await.map_err(text)?;
         tracing::warn!("{}", done.summary);
+        for warning in done.warnings {
+            tracing::warn!(volume = lost.name, "{warning}");
+        }
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use swarmlet_archive::tree::Totals;
+use swarmlet_proto::v1::VolumeReply;
 
 use crate::random::random;
 
@@ -24,10 +24,11 @@ pub(super) fn free_bytes(directory: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Estimates the files below a directory and their space on the disk. Files may vanish meanwhile.
-pub(super) fn usage(top: PathBuf) -> io::Result<Totals> {
+/// Estimates the files below a directory, their space on the disk and their length. Files may vanish meanwhile.
+pub(super) fn usage(top: PathBuf) -> io::Result<VolumeReply> {
     fs::read_dir(&top)?;
-    let (mut totals, mut linked, mut directories) = (Totals::default(), BTreeSet::new(), vec![top]);
+    let (mut files, mut bytes, mut length) = (0, 0, 0_u64);
+    let (mut linked, mut directories) = (BTreeSet::new(), vec![top]);
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             let Ok(found) = entry.metadata() else {
@@ -37,11 +38,18 @@ pub(super) fn usage(top: PathBuf) -> io::Result<Totals> {
                 directories.push(entry.path());
                 continue;
             }
-            totals.files += 1;
+            files += 1;
             if found.nlink() == 1 || linked.insert(found.ino()) {
-                totals.bytes += found.blocks() * 512;
+                bytes += found.blocks() * 512;
+                length = length.saturating_add(found.len());
             }
         }
     }
-    Ok(totals)
+    Ok(VolumeReply {
+        exists: true,
+        files,
+        bytes,
+        length: Some(length),
+        ..VolumeReply::default()
+    })
 }

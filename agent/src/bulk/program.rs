@@ -31,6 +31,9 @@ use shell::Shell;
 /// How much of a command's last messages an error or a warning contains.
 const TAIL_BYTES: usize = 600;
 
+/// The limit for the error output of a load. A named pair lists there the objects that have failed.
+const LOAD_TAIL_BYTES: usize = 4500;
+
 /// The longest wait for the first line of the shell, which needs milliseconds.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
@@ -251,12 +254,13 @@ struct Said {
 
 impl Said {
     fn keep(&mut self, stream: LogStream, data: &[u8]) {
-        let tail = match stream {
-            LogStream::Stdout => &mut self.output,
-            LogStream::Stderr => &mut self.errors,
+        let (tail, limit) = match stream {
+            LogStream::Stdout => (&mut self.output, TAIL_BYTES),
+            LogStream::Stderr if self.name == "load" => (&mut self.errors, LOAD_TAIL_BYTES),
+            LogStream::Stderr => (&mut self.errors, TAIL_BYTES),
         };
         tail.extend_from_slice(data);
-        tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+        tail.drain(..tail.len().saturating_sub(limit));
     }
 
     fn error(&self, what: &str) -> io::Error {

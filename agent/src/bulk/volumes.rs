@@ -150,7 +150,7 @@ impl Volumes {
             staging.take(&scratch)?;
             usage(staging.incoming())
         });
-        taken.await.map(counted)
+        taken.await
     }
 
     async fn tidy(&self, request: &VolumeRequest, tidy: VolumeTidy) -> io::Result<VolumeReply> {
@@ -203,7 +203,7 @@ impl Volumes {
             Ok(VolumeReply {
                 free_bytes: free_bytes(&directory)?,
                 labels: volume.labels,
-                ..counted(usage(directory)?)
+                ..usage(directory)?
             })
         })
         .await

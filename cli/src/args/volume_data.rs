@@ -67,6 +67,12 @@ pub(crate) struct SavedVolume {
     /// Load a dump with this shell command, or with postgres or mariadb [default: that of the backup, or of the volume]
     #[arg(long, value_name = "COMMAND", value_parser = command, help_heading = "The backup")]
     pub(crate) load_with: Option<String>,
+    /// With postgres or mariadb: leave out indexes, views, grants and other objects that fail, but never rows
+    #[arg(long, help_heading = "The backup")]
+    pub(crate) skip_failed: bool,
+    /// Accept a dump whose load leaves next to nothing in the volume
+    #[arg(long, help_heading = "The backup")]
+    pub(crate) allow_empty: bool,
     /// File that contains the backup key, for a backup of another cluster
     #[arg(long, value_name = "PATH", help_heading = "The backup")]
     pub(crate) key_file: Option<PathBuf>,
@@ -94,7 +100,7 @@ pub(crate) struct VolumeRestoreArgs {
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Pass a dump to this shell command in the running task, on top of its present data, while clients reach it
-    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["node", "load_with"])]
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["node", "load_with", "skip_failed", "allow_empty"])]
     pub(crate) load: Option<String>,
     /// Replace existing data without asking
     #[arg(short, long)]

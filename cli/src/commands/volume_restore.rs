@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::pin::Pin;
 
-use anyhow::{Context, Result, bail, ensure};
-use swarmlet_core::model::Location;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use swarmlet_core::model::{Location, OperationKind};
+use swarmlet_core::operations::loader::retry_command;
 use swarmlet_proto::bulk::{self, Link, Outlet};
 use swarmlet_proto::v1;
 use tokio::fs::File;
@@ -51,6 +52,8 @@ fn request(saved: &SavedVolume) -> Result<v1::RestoreVolumeRequest> {
         location,
         set: saved.set.clone(),
         load_with: saved.load_with.clone(),
+        skips_failed: saved.skip_failed,
+        allows_empty: saved.allow_empty,
         key: key.transpose()?,
         can_choose: true,
         ..v1::RestoreVolumeRequest::default()
@@ -65,17 +68,16 @@ async fn converse(
     client: &Client,
 ) -> Result<v1::VolumeDone> {
     loop {
-        match attempt(&request, saved, quiet, client).await? {
+        let ended = attempt(&request, saved, quiet, client).await;
+        match ended.map_err(|error| with_own_command(error, &request, own_words()))? {
             Ended::Done(done) => return Ok(done),
             Ended::Question(question, set) => {
                 confirm(&question).await?;
                 (request.replace, request.set) = (true, set.or(request.set));
             }
             Ended::Choices(sets) if request.replace || !io::stdin().is_terminal() => {
-                let words = std::env::args_os().skip(1);
-                let words = words.map(|it| it.to_string_lossy().into_owned());
                 // An error or a message is printed as one line.
-                for line in commands(words, &sets).lines() {
+                for line in commands(own_words(), &sets).lines() {
                     eprintln!("{line}");
                 }
                 bail!(
@@ -137,6 +139,36 @@ async fn attempt(
         }
         ended => Ok(ended),
     }
+}
+
+fn own_words() -> impl Iterator<Item = String> {
+    std::env::args_os()
+        .skip(1)
+        .map(|word| word.to_string_lossy().into_owned())
+}
+
+/// Completes the command that an error advises. The manager knows neither the user's file nor the other flags.
+fn with_own_command(
+    error: anyhow::Error,
+    request: &v1::RestoreVolumeRequest,
+    words: impl Iterator<Item = String>,
+) -> anyhow::Error {
+    let kind = if request.is_rehearsal {
+        OperationKind::Verify
+    } else {
+        OperationKind::Restore
+    };
+    let text = format!("{error:#}");
+    for flag in ["--skip-failed", "--allow-empty"] {
+        let advised = retry_command(kind, &request.name, flag);
+        if text.contains(&advised) {
+            let mut words = Vec::from_iter(words.map(|word| quoted(&word)));
+            let end = words.iter().position(|word| word == "--");
+            words.insert(end.unwrap_or(words.len()), flag.to_owned());
+            return anyhow!(text.replace(&advised, &format!("`swarmlet {}`", words.join(" "))));
+        }
+    }
+    error
 }
 
 /// The user's own command, once for each backup that it could mean.
@@ -206,6 +238,34 @@ async fn upload(mut source: Source, to: &Outlet) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advised_command_is_that_of_the_user() {
+        let request = v1::RestoreVolumeRequest {
+            name: "db".to_owned(),
+            is_rehearsal: true,
+            ..Default::default()
+        };
+        let check = |words: &[&str], expected: &str| {
+            let error = anyhow!(
+                "{} loads",
+                retry_command(OperationKind::Verify, "db", "--skip-failed")
+            );
+            let words = words.iter().map(|word| (*word).to_owned());
+            assert_eq!(
+                with_own_command(error, &request, words).to_string(),
+                expected
+            );
+        };
+        check(
+            &["volume", "verify", "db", "a b"],
+            "`swarmlet volume verify db 'a b' --skip-failed` loads",
+        );
+        check(
+            &["volume", "verify", "db", "--", "-a"],
+            "`swarmlet volume verify db --skip-failed -- -a` loads",
+        );
+    }
 
     #[test]
     fn each_choice_is_a_command_to_copy() {

@@ -24,7 +24,12 @@ pub const NO_BACKUP_LABEL: &str = "swarmlet.no-backup.";
 
 macro_rules! pair {
     ($name:literal) => {
-        ($name, pair!($name, "dump"), pair!($name, "load"))
+        (
+            $name,
+            pair!($name, "dump"),
+            pair!($name, "load"),
+            pair!($name, "passwords"),
+        )
     };
     ($name:literal, $action:literal) => {
         concat!(
@@ -37,9 +42,9 @@ macro_rules! pair {
     };
 }
 
-/// The named pairs, with their scripts to dump and to load. Backups carry only the name, so a script must load what
-/// every earlier release has dumped. A load first empties the server.
-const PAIRS: [(&str, &str, &str); 2] = [pair!("postgres"), pair!("mariadb")];
+/// The named pairs, with their scripts to dump, to load and to print the hashes of passwords. Backups carry only the
+/// name, so a script must load what every earlier release has dumped. A load first empties the server.
+const PAIRS: [(&str, &str, &str, &str); 2] = [pair!("postgres"), pair!("mariadb")];
 
 /// How a volume is backed up. `Display` gives the value of the label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +97,12 @@ impl Dump {
             .iter()
             .find(|pair| pair.0 == text)
             .map_or(text, |pair| pair.2)
+    }
+
+    /// For a named pair, the script that prints the passwords of a running database as one line for its load.
+    #[must_use]
+    pub fn passwords_script(text: &str) -> Option<&'static str> {
+        PAIRS.iter().find(|pair| pair.0 == text).map(|pair| pair.3)
     }
 }
 

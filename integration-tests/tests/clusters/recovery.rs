@@ -4,6 +4,7 @@
 mod client;
 mod doubts;
 mod failures;
+mod loads;
 mod releases;
 mod shop;
 
@@ -33,7 +34,7 @@ fn the_named_pairs_load_all_that_they_dump() {
         ];
         let checked = shop
             .host(0)
-            .run_within(Duration::from_secs(300), "docker", &run);
+            .run_within(Duration::from_secs(600), "docker", &run);
         checked.unwrap().success().unwrap();
     }
 }

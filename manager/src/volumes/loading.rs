@@ -1,21 +1,24 @@
 //! Makes files of a dump, in a [loader](swarmlet_core::operations::loader).
 
+use std::io::{Cursor, Read};
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{Dump, Operation, ServiceSpec, TaskId};
 use swarmlet_core::operations::loader::{self, Loader};
+use swarmlet_core::operations::remains::{LoadSizes, VolumeSize};
+use swarmlet_core::operations::running_user;
 use swarmlet_core::schema;
 use swarmlet_core::state::State;
 use swarmlet_proto::v1::volume_request::Kind;
 use swarmlet_proto::v1::{self, VolumeListener};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::backup::{BYTES, DUMP, LISTENER, LOAD, SERVICE};
 use super::driver::short;
-use super::node::{NOTHING, NodeLink, any_copy, staged};
+use super::node::{NOTHING, NodeLink, any_copy, program, recorded, staged};
 use super::opened::Opened;
-use super::{Result, VolumeRestore, Volumes, failed, planned};
+use super::{Result, VolumeError, VolumeRestore, Volumes, failed, planned, size};
 
 /// How long a server may take until it listens. Its first start creates a database, and runs the user's scripts.
 const LISTEN_WITHIN: Duration = Duration::from_secs(300);
@@ -29,21 +32,32 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// The time for a server to stop, unless its service has one. Some write their data only then.
 const SAVE_WITHIN: Duration = Duration::from_secs(120);
 
-/// A smaller dump may consist of its format alone, as a tar archive of 10 KiB does.
-const LEAST_COMPARED: u64 = 32 * 1024;
+/// The time for a running database to print its passwords. A damaged one must not delay its restore.
+const PASSWORDS_WITHIN: Duration = Duration::from_secs(15);
+
+/// Enough for the hashes of 10,000 accounts.
+const MAX_PASSWORDS_BYTES: u64 = 4 << 20;
+
+/// How a node reports that a named pair has loaded all rows, but not all secondary objects.
+const ONLY_SECONDARY: &str = "the load command ended with code 65: ";
 
 const POLL: Duration = Duration::from_millis(250);
 
 /// All that is needed to load one dump.
 pub(super) struct Loading {
+    volume: String,
     service: String,
     /// A shell command, or the name of a pair.
     command: String,
     job: ServiceSpec,
     /// Where the container listened when the dump was made.
     listener: VolumeListener,
-    /// Whether the volume was empty then, and is not known to be a database.
-    may_be_empty: bool,
+    /// The space of the volume at that time.
+    original_bytes: Option<u64>,
+    skips_failed: bool,
+    allows_empty: bool,
+    /// Whether the passwords of the replaced database precede the dump.
+    has_passwords: bool,
     /// The command of the volume's mark, if the backup carries another one.
     marked: Option<String>,
 }
@@ -88,12 +102,15 @@ impl Loading {
             }
         }
         Ok(Some(Self {
+            volume: request.name.clone(),
             service: loader.service().to_owned(),
             marked: loader
                 .command()
                 .filter(|it| *it != command && request.load_with.is_none()),
-            may_be_empty: opened.label(BYTES) == Some("0")
-                && Dump::load_script(&command) == command,
+            original_bytes: opened.label(BYTES).and_then(|bytes| bytes.parse().ok()),
+            skips_failed: request.skips_failed,
+            allows_empty: request.allows_empty,
+            has_passwords: false,
             command,
             job,
             listener,
@@ -109,9 +126,72 @@ impl Loading {
             "Service {service} answers no client until `{command}` has loaded the dump into an empty volume."
         )
     }
+
+    /// What the shell runs. `core/src/model/dumps/prelude.sh` explains the variables.
+    fn script(&self) -> String {
+        if !Dump::is_pair(&self.command) {
+            return self.command.clone();
+        }
+        let flag = |is_set| if is_set { "1" } else { "" };
+        format!(
+            "SWARMLET_SERVICE='{}' SWARMLET_SKIP_FAILED={} SWARMLET_PASSWORDS={}\n{}",
+            self.service,
+            flag(self.skips_failed),
+            flag(self.has_passwords),
+            Dump::load_script(&self.command)
+        )
+    }
 }
 
 impl Volumes {
+    /// Lets a named pair keep the passwords of the running database, which are those that its clients have now. Without
+    /// an answer, the pair has only the dump and the service's variables.
+    pub(super) async fn keep_passwords(
+        &self,
+        loading: &mut Loading,
+        name: &str,
+        opened: &mut Opened,
+    ) {
+        let Some(script) = Dump::passwords_script(&loading.command) else {
+            return;
+        };
+        let ask = async {
+            let state = self.raft.state();
+            let task = running_user(&state, name)?;
+            let mut node = self.connect(&planned(task.node.as_ref())?).await?;
+            node.send(recorded(
+                &state,
+                name,
+                Kind::Dump(program(task, name, script)),
+            ))
+            .await?;
+            let line = node.link.input.read_with(|body| {
+                let mut line = Vec::new();
+                body.take(MAX_PASSWORDS_BYTES)
+                    .read_to_end(&mut line)
+                    .map(|_| line)
+            });
+            line.await.map_err(failed)
+        };
+        let is_one_line = |line: &[u8]| {
+            line.iter()
+                .position(|byte| *byte == b'\n')
+                .map(|end| end + 1)
+                == Some(line.len())
+        };
+        match timeout(PASSWORDS_WITHIN, ask).await {
+            Ok(Ok(line)) if is_one_line(&line) => {
+                let dump = std::mem::replace(&mut opened.content, Box::new(std::io::empty()));
+                opened.content = Box::new(Cursor::new(line).chain(dump));
+                loading.has_passwords = true;
+            }
+            _ => self.note(format!(
+                "no running task of {} has told its passwords",
+                loading.service
+            )),
+        }
+    }
+
     /// Turns the dump that the node has received into the staged data of the operation.
     pub(super) async fn make_files(
         &self,
@@ -132,16 +212,18 @@ impl Volumes {
             spec: Box::new(loading.job.clone()),
         };
         self.commit(create).await?;
-        let warnings = match self.start_and_load(loading, operation, node).await {
+        let mut sizes = LoadSizes {
+            dump: dump_bytes,
+            original: loading.original_bytes,
+            is_pair: Dump::is_pair(&loading.command),
+            ..LoadSizes::default()
+        };
+        let warnings = match self
+            .start_and_load(loading, operation, node, &mut sizes)
+            .await
+        {
             Ok(loaded) => loaded.warnings,
-            Err(error) => {
-                let said = self.last_output(operation).await.unwrap_or_default();
-                return Err(failed(format_args!(
-                    "{error}{said}. The volume is unchanged: try again, another backup with `volume restore --set`, \
-                     or another command with `volume restore --load-with`. \
-                     A container that needs its network or its steps takes `volume restore --load`"
-                )));
-            }
+            Err(error) => return Err(self.explain(error, loading, operation).await),
         };
         self.note("the dump is loaded; stopping its task".to_owned());
         let removed = self.commit(Command::RemoveService { id: id.clone() }).await;
@@ -160,18 +242,37 @@ impl Volumes {
         let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
         let mut files = node.ask(collect).await?;
         files.warnings = warnings;
-        if files.bytes.saturating_mul(4) < dump_bytes && dump_bytes >= LEAST_COMPARED {
-            files.warnings.push(format!(
-                "a dump of {} has left only {} in the volume: check the data. A server such as Redis overwrites the \
-                 loaded files when it stops", super::size(dump_bytes), super::size(files.bytes)));
+        sizes.left = volume_size(&files);
+        match sizes.shortfall(size) {
+            Some(reason) if !loading.allows_empty => Err(failed(format_args!(
+                "the load has left next to nothing: {reason}. The volume is unchanged: pass a working command with \
+                 --load-with. If the result is right, {} accepts it",
+                loader::retry_command(operation.kind, &loading.volume, "--allow-empty")
+            ))),
+            _ => Ok(files),
         }
-        if files.files == 0 && !loading.may_be_empty {
-            return Err(failed(format_args!(
-                "the load has written no file to the volume, so nothing has changed: check the load command, and that \
-                 {service} keeps its data in the volume"
-            )));
+    }
+
+    async fn explain(
+        &self,
+        error: VolumeError,
+        loading: &Loading,
+        operation: &Operation,
+    ) -> VolumeError {
+        let error = error.to_string();
+        let objects = error.split_once(ONLY_SECONDARY);
+        if let Some((_, objects)) = objects.filter(|_| Dump::is_pair(&loading.command)) {
+            return failed(format_args!(
+                "{objects}. The volume is unchanged: {} loads the rows without these objects",
+                loader::retry_command(operation.kind, &loading.volume, "--skip-failed")
+            ));
         }
-        Ok(files)
+        let said = self.last_output(operation).await.unwrap_or_default();
+        failed(format_args!(
+            "{error}{said}. The volume is unchanged: try again, another backup with `volume restore --set`, \
+             or another command with `volume restore --load-with`. \
+             A container that needs its network or its steps takes `volume restore --load`"
+        ))
     }
 
     async fn start_and_load(
@@ -179,6 +280,7 @@ impl Volumes {
         loading: &Loading,
         operation: &Operation,
         node: &mut NodeLink,
+        sizes: &mut LoadSizes,
     ) -> Result<v1::VolumeReply> {
         let running = || -> Result<Option<TaskId>> {
             let state = self.raft.state();
@@ -207,13 +309,22 @@ impl Volumes {
         }
         sleep(SETTLE).await;
         running()?;
+        let target = planned(operation.target.as_ref())?;
+        let scratch = format!(
+            "{}0",
+            loader::scratch_prefix(&operation.id, target.as_str())
+        );
+        let measure = || any_copy(&scratch, Kind::Measure(NOTHING));
+        sizes.empty = volume_size(&node.ask(measure()).await?);
         self.note(format!("loading the dump with `{}`", loading.command));
         let program = v1::VolumeProgram {
             task_id: task,
-            command: Dump::load_script(&loading.command).to_owned(),
+            command: loading.script(),
             stall_ms: 0,
         };
-        node.ask(any_copy("", Kind::LoadReceived(program))).await
+        let loaded = node.ask(any_copy("", Kind::LoadReceived(program))).await?;
+        sizes.loaded = volume_size(&node.ask(measure()).await?);
+        Ok(loaded)
     }
 
     /// The last lines of a loader that has ended, as the end of a sentence. Its log is removed with it.
@@ -230,5 +341,13 @@ impl Volumes {
         let words = Vec::from_iter(seen.output.split_whitespace()).join(" ");
         let words = words.replace(char::is_control, " ");
         (!words.is_empty()).then(|| format!("; its last output: {}", short(&words)))
+    }
+}
+
+fn volume_size(reply: &v1::VolumeReply) -> VolumeSize {
+    VolumeSize {
+        files: reply.files,
+        bytes: reply.bytes,
+        length: reply.length,
     }
 }

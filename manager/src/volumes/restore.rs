@@ -30,6 +30,10 @@ const LONGEST_LOAD: Duration = Duration::from_secs(24 * 3600);
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent flags of the command"
+)]
 pub struct VolumeRestore {
     /// The volume's name. It may differ from the name in the backup.
     pub name: String,
@@ -41,6 +45,10 @@ pub struct VolumeRestore {
     pub load_with: Option<String>,
     /// Whether the data only goes into a scratch volume.
     pub is_rehearsal: bool,
+    /// Whether a named pair may leave out secondary objects that fail.
+    pub skips_failed: bool,
+    /// Whether the load of a dump may leave next to nothing.
+    pub allows_empty: bool,
     /// Whether existing data may be replaced.
     pub replace: bool,
     /// The restore fails if the tasks take longer to stop.
@@ -57,6 +65,8 @@ impl VolumeRestore {
             load: None,
             load_with: None,
             is_rehearsal: false,
+            skips_failed: false,
+            allows_empty: false,
             replace: true,
             max_stop: Operation::MAX_STOP,
         }
@@ -183,8 +193,8 @@ impl Volumes {
         &self,
         driven: Driven,
         mut node: NodeLink,
-        opened: Opened,
-        loading: Option<Loading>,
+        mut opened: Opened,
+        mut loading: Option<Loading>,
         found: &v1::VolumeReply,
     ) -> Result<VolumeDone> {
         let (operation, state) = (&driven.operation, self.raft.state());
@@ -196,6 +206,9 @@ impl Volumes {
         let last = state.volume(name).and_then(|it| it.last_backup.as_ref());
         let is_outdated = last.is_some_and(|it| opened.is_older_than(it.at));
         let work = async {
+            if let Some(loading) = &mut loading {
+                self.keep_passwords(loading, name, &mut opened).await;
+            }
             let mut staged = self.stage(operation, opened, &mut node).await?;
             let services = driven.hold().await?;
             if let Some(loading) = &loading {

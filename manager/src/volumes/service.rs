@@ -164,6 +164,8 @@ async fn restore(volumes: Volumes, mut link: Link) -> Result<v1::VolumeDone> {
         load: asked.load.clone(),
         load_with: asked.load_with.clone(),
         is_rehearsal: asked.is_rehearsal,
+        skips_failed: asked.skips_failed,
+        allows_empty: asked.allows_empty,
         replace: asked.replace,
         max_stop: Duration::from_millis(asked.max_stop_ms),
     };

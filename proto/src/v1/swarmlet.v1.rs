@@ -6473,6 +6473,9 @@ pub struct VolumeReply {
     pub listener: i32,
     #[prost(string, tag = "451")]
     pub output: ::prost::alloc::string::String,
+    /// After `measure` and `collect`, where `bytes` counts blocks: the sum of the lengths of the files. Version 0.3.0 omits it.
+    #[prost(uint64, optional, tag = "452")]
+    pub length: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -21092,6 +21095,12 @@ pub struct RestoreVolumeRequest {
     /// Whether the client can answer `choices`.
     #[prost(bool, tag = "453")]
     pub can_choose: bool,
+    /// Whether a named pair may leave out secondary objects that fail.
+    #[prost(bool, tag = "454")]
+    pub skips_failed: bool,
+    /// Whether the load of a dump may leave next to nothing.
+    #[prost(bool, tag = "455")]
+    pub allows_empty: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeRequest {

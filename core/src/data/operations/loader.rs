@@ -20,7 +20,7 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | it finds no place or image, or ends; the load fails | the operation fails with the reason, and the tasks start as before |
+//! | it finds no place or image, or ends; the load fails, or [leaves next to nothing](super::remains) | the operation fails with the reason, and the tasks start as before |
 //! | the client, the driver or the node fails | as for any operation before `Installing` |
 //! | the service is updated | the loader continues; the new tasks wait for the volume |
 //! | the service is removed | so is the loader, and the operation fails |
@@ -241,6 +241,17 @@ impl Loader {
 #[must_use]
 pub fn scratch_prefix(operation: &OperationId, node: &str) -> String {
     format!("swarmlet-scratch-{}-{node}-", operation.short())
+}
+
+/// The command that repeats a restore or a verification with one more flag. A client puts its user's words in its place.
+#[must_use]
+pub fn retry_command(kind: OperationKind, volume: &str, flag: &str) -> String {
+    let verb = if kind == OperationKind::Verify {
+        "verify"
+    } else {
+        "restore"
+    };
+    format!("`swarmlet volume {verb} {volume} {flag}`")
 }
 
 /// The identifier of an operation's job.

@@ -53,6 +53,7 @@ pub mod loader;
 #[cfg(test)]
 mod loader_tests;
 mod plan;
+pub mod remains;
 mod restart;
 #[cfg(test)]
 mod simulation;

@@ -27,15 +27,17 @@ keep_line() {
 "
 }
 
-# Reads up to the first database. It leaves out the drops of --clean, and the creation of the role that loads.
+# Reads up to the first database. It leaves out the drops of --clean, and the creation of the role that loads. The
+# attributes of that role wait until the end, because an earlier password would lock the load out.
 read_globals() {
-    own=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
+    own=$(sql -c 'SELECT quote_ident(current_user)')
     section=
     while IFS= read -r line; do
         case $section:$line in
         :DROP\ *) continue ;;
         ':-- Roles') section=roles ;;
-        "roles:$own") section=rest && continue ;;
+        "roles:CREATE ROLE $own;") section=own && continue ;;
+        "own:ALTER ROLE $own WITH "*\;) section=rest attributes=$line && continue ;;
         esac
         keep_line
         case $line in '\connect '*) return ;; esac
@@ -63,7 +65,7 @@ empty_server() {
 read_settings() {
     while IFS= read -r line; do
         case $line in
-        '-- Name: '* | '-- Data for Name: '*) return ;;
+        '-- Name: '* | '-- Data for Name: '*) keep_line && return ;;
         'SET '* | 'SELECT pg_catalog.set_config('* | '\restrict '*) keep_line ;;
         esac
     done
@@ -89,17 +91,147 @@ empty_database() {
     PGDATABASE=$database
 }
 
-await_server "$1"
-# Only with --clean does the dump have the settings and grants of the database `postgres`.
-[ "$1" = load ] || exec pg_dumpall --no-password --clean --if-exists
+name_object="SELECT format('swarmlet-mark %s %s %s in database %s', mark, lower(kind),
+    concat_ws('.', nullif(space, '-'), title), current_database()) FROM object"
 
-export PGDATABASE=template1
-head=
-{ read -r _ && read -r title; } || title=
-case $title in
-'-- PostgreSQL database cluster dump') read_globals; empty_server ;;
-'-- PostgreSQL database dump') read_settings; empty_database ;;
-*) fail "this is not plain output of pg_dumpall or pg_dump: pass a command that reads it with --load-with" ;;
+# The dump empties the search path, but rows and indexes call functions whose bodies may need it.
+open_path=", set_config('search_path', concat_ws(',', 'pg_catalog',
+    (SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) AS setting WHERE setting ~ '^search_path='
+        AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = owner))
+        AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+        ORDER BY setrole DESC, setdatabase DESC LIMIT 1),
+    quote_ident(space), quote_ident(owner), 'public',
+    (SELECT string_agg(quote_ident(nspname), ',') FROM
+        (SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema)' ORDER BY oid LIMIT 100) AS others)), false)"
+
+# Checks are off while rows load: the rows have passed them once, and a check may read a table that is still empty, or
+# the clock. Dropping and adding them would lose their comments and their inheritance. An error ends the session, because
+# psql would run the rows of a failed COPY as statements.
+as_loader="SET exit_on_error = on; SET search_path = ''; BEGIN; SET LOCAL SESSION AUTHORIZATION DEFAULT"
+begin_rows="$as_loader; UPDATE pg_class SET relchecks = 0 WHERE relchecks > 0;
+    UPDATE pg_constraint SET contype = 'C' WHERE contype = 'c' AND greatest(conrelid, contypid) >= 16384; COMMIT"
+end_rows="$as_loader; UPDATE pg_constraint SET contype = 'c' WHERE contype = 'C';
+    UPDATE pg_class SET relchecks = checks FROM (SELECT conrelid, count(*) AS checks FROM pg_constraint WHERE contype = 'c'
+        GROUP BY 1) AS counted WHERE pg_class.oid = conrelid; COMMIT; SET exit_on_error = off"
+
+# Passes rows, function bodies and strings on unread. The hold space is `rows` between begin_rows and end_rows.
+annotate() {
+    closed="([^'\"]|'[^']*'|\"[^\"]*\")*"
+    bodies=
+    for tag in '' _ _X _XX _XXX _XXXX; do
+        quote="[\$]${tag}[\$]"
+        bodies="$bodies
+            /^    AS $quote/ { /^    AS $quote.*$quote/b
+                :body$tag
+                n; /$quote/!b body$tag
+                b
+            }"
+    done
+    sed -E "/^COPY / {
+            :row
+            n; /^\\\\[.]\$/!b row
+            b
+        }
+        $bodies
+        /^--/! { /^$closed'[^']*\$/!b
+            :string
+            n; /^[^']*'$closed\$/!b string
+            b
+        }
+        s/^-- swarmlet: [A-Z_]+ [0-9]+\$/SELECT 'swarmlet-stamp &';/; t
+        /^-- (Data for )?Name: .*; Type: .*; Schema: .*; Owner:|^-- PostgreSQL database (cluster )?dump complete\$/!b
+        /^-- Data/ { x; /rows/! { s/.*/:begin_rows;/p; }; s/.*/rows/; x; }
+        /^-- Data/! { x; /rows/ { s/.*/:end_rows;/p; }; s/.*//; x; }
+        s/^$title complete\$/SELECT 'swarmlet-end';/
+        s/^-- PostgreSQL .*/SELECT 'swarmlet-mark needed the next database';/
+        /^-- /!b
+        s/['\\\\]/&&/g; s/^-- Data for/needed/; s/^--/secondary/
+        s/^([a-z]+) Name: (.*); Type: (.*); Schema: (.*); Owner: ?([^;]*).*/('\\1', E'\\2', E'\\3', E'\\4', E'\\5')/
+        s/.*/SET search_path = ''; WITH object (mark, title, kind, space, owner) AS (VALUES &) :name_object;/
+        /', E'(TABLE|TABLE DATA|INDEX|CONSTRAINT|CHECK CONSTRAINT|TRIGGER|MATERIALIZED VIEW DATA|(TABLE|INDEX) ATTACH)', /s/;\$/ :open_path;/"
+}
+
+password_command() {
+    printf %s "psql -U $1 -d postgres -c '\\password'"
+}
+
+# One session does it all, because the role may not be able to log in again. The image trusts local clients, so a login
+# would not test the password: `fits` computes its hash (RFC 5802). `initial` is the hash that the image made of it.
+settle_passwords() {
+    if is_newer POSTGRES_PASSWORD "$PGUSER:$password"; then newer=true; else newer=false; fi
+    {
+        printf '%s\n' "SET search_path = ''; SET log_statement = none; SET log_min_error_statement = panic; BEGIN;
+            SELECT coalesce(rolpassword, '') AS initial FROM pg_authid WHERE rolname = current_user \\gset
+            CREATE TEMPORARY TABLE present AS SELECT * FROM json_to_recordset(convert_from(decode('${present:-5b5d}', 'hex'),
+                'UTF8')::json) AS roles (role name, hash text, expiry timestamptz);" "$attributes"
+        cat <<'SQL'
+\set password `printf %s "$PGPASSWORD"`
+CREATE FUNCTION pg_temp.pad(secret bytea, mask text) RETURNS bytea LANGUAGE sql AS
+    $$ SELECT substr(varbit_send(('x' || encode(secret, 'hex'))::bit(512) # ('x' || repeat(mask, 64))::bit(512)), 5) $$;
+CREATE FUNCTION pg_temp.fits(hash text, password text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    part text[] := regexp_split_to_array(hash, '[$:]');
+    secret bytea := convert_to(password, getdatabaseencoding());
+    inside bytea; outside bytea; block bytea; total bit(256) := 0::bit(256);
+BEGIN
+    IF hash IS NULL OR hash !~ '^SCRAM' THEN RETURN coalesce(hash = 'md5' || md5(password || current_user), false); END IF;
+    IF length(secret) > 64 THEN secret := sha256(secret); END IF;
+    inside := pg_temp.pad(secret, '36'); outside := pg_temp.pad(secret, '5c'); block := decode(part[3], 'base64') || int4send(1);
+    FOR round IN 1..part[2]::int LOOP
+        block := sha256(outside || sha256(inside || block));
+        total := total # ('x' || encode(block, 'hex'))::bit(256);
+    END LOOP;
+    secret := substr(varbit_send(total), 5);
+    RETURN decode(part[5], 'base64') = sha256(pg_temp.pad(secret, '5c') || sha256(pg_temp.pad(secret, '36') || 'Server Key'::bytea));
+EXCEPTION WHEN undefined_function THEN RETURN false;
+END $$;
+CREATE TEMPORARY TABLE own AS SELECT pg_temp.fits(rolpassword, :'password') AS dump_fits,
+    :newer OR pg_temp.fits(coalesce(hash, rolpassword), :'password') AS is_set
+    FROM pg_authid LEFT JOIN present ON role = rolname WHERE rolname = current_user AND :'initial' <> '' AND :'password' <> '';
+SELECT 'kept ' || string_agg(role, ', ' ORDER BY role) FROM pg_authid JOIN present ON role = rolname
+    WHERE hash IS DISTINCT FROM rolpassword AND (role <> current_user OR NOT EXISTS (TABLE own));
+UPDATE pg_authid SET rolpassword = hash, rolvaliduntil = expiry FROM present WHERE role = rolname;
+-- A pooler may have a copy of the hash, so one that fits stays, unless this server expects another method.
+UPDATE pg_authid SET rolvaliduntil = CASE WHEN rolvaliduntil > now() THEN rolvaliduntil END, rolpassword =
+    CASE WHEN left(rolpassword, 3) = left(:'initial', 3) AND pg_temp.fits(rolpassword, :'password') THEN rolpassword ELSE :'initial' END
+    FROM own WHERE rolname = current_user AND is_set;
+SELECT CASE WHEN is_set THEN 'set' ELSE 'stale' END || ' POSTGRES_PASSWORD ' || current_user FROM own WHERE NOT (dump_fits AND is_set);
+COMMIT;
+SQL
+    } | sql -v VERBOSITY=terse -v newer="$newer"
+}
+
+load() {
+    read_present_passwords
+    export PGDATABASE=template1 LC_ALL=C PGOPTIONS="$PGOPTIONS -c lc_messages=C"
+    head='' attributes=''
+    { read -r _ && read -r title; } || title=
+    case $title in
+    '-- PostgreSQL database cluster dump') read_globals; empty_server ;;
+    '-- PostgreSQL database dump') read_settings; empty_database ;;
+    *) fail "this is not plain output of pg_dumpall or pg_dump: pass a command that reads it with --load-with" ;;
+    esac
+    { printf '%s\n%s' "SELECT 'swarmlet-mark several a setting of the server';" "$head" && cat; } | annotate | {
+        sql -v ON_ERROR_STOP=0 -v VERBOSITY=terse -v name_object="$name_object" -v open_path="$open_path" \
+            -v begin_rows="$begin_rows" -v end_rows="$end_rows" -f - 2>&1 || echo "error: psql has ended with code $?"
+    } | {
+        follow 1
+        judge_failures
+        verdicts=$(settle_passwords)
+        printf '%s\n' "$verdicts" | report_passwords
+    }
+}
+
+await_server "$1"
+case $1 in
+load) load ;;
+dump)
+    # Only with --clean does the dump have the settings and grants of the database `postgres`.
+    pg_dumpall --no-password --clean --if-exists
+    stamp POSTGRES_PASSWORD "$PGUSER:$password"
+    ;;
+passwords)
+    sql -d template1 -c "SELECT encode(convert_to(json_agg(roles)::text, 'UTF8'), 'hex') FROM
+        (SELECT rolname AS role, rolpassword AS hash, rolvaliduntil AS expiry FROM pg_authid WHERE rolname !~ '^pg_') AS roles"
+    ;;
 esac
-# psql reads the rest itself, so no row passes through a filter.
-{ printf %s "$head" | sql -f /dev/fd/3 -f - 3<&0 <&4 >/dev/null; } 4<&0

@@ -13,8 +13,8 @@ use crate::cluster::LATER;
 const HOME: usize = 2;
 
 /// The load pauses in this table, before it has the orders.
-const BRAKE: &str =
-    "CREATE TABLE brake (a int CHECK (pg_sleep(a) IS NOT NULL)); INSERT INTO brake VALUES (3)";
+const BRAKE: &str = "CREATE FUNCTION pause(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 0 FROM pg_sleep($1)';
+    CREATE TABLE brake (a int, b int GENERATED ALWAYS AS (pause(a)) STORED); INSERT INTO brake VALUES (3)";
 
 const RESTORE: &str =
     "swarmlet volume restore --yes shop_data s3://example-backups/prod/good.backup";
@@ -90,8 +90,11 @@ fn loads_fail(shop: &Shop, client: &Client<'_>) -> Result<()> {
         &format!("{RESTORE} --load postgres"),
         "--load-with postgres",
     )?;
-    shop.ok("swarmlet volume backup shop_data large.backup --dump 'busybox head -c 300000000 /dev/zero' --load 'cat >/dev/null'
-         swarmlet volume verify shop_data large.backup 2>&1 | grep 'has left only'")?;
+    shop.ok("swarmlet volume backup shop_data large.backup --dump 'busybox head -c 300000000 /dev/zero' --load 'cat >/dev/null'")?;
+    shop.refused(
+        "swarmlet volume verify shop_data large.backup",
+        "has left only",
+    )?;
     ensure!(tasks()? == before, "a task was replaced");
     shop.refused(&format!("{RESTORE} {load}"), "division by zero")?;
     client.finds(&rows)?;
@@ -108,7 +111,7 @@ fn restore_without(shop: &Shop, party: &str) -> Result<String> {
     let loader = wait_until(LATER, "the load", || {
         let found = container_with(shop, "psql --no-psqlrc")?;
         ensure!(
-            found.is_some() && found == container_with(shop, "COPY")?,
+            found.is_some() && found == container_with(shop, "[local] COPY")?,
             "{}",
             fs::read_to_string(&log)?
         );
