@@ -53,8 +53,8 @@ mod testing;
 mod traffic;
 
 pub use data::{
-    backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files, images, operations,
-    restore, volumes,
+    backup_schedule, backup_sets, cleanup, data_warnings, evacuation, files, images, inner_volumes,
+    operations, restore, volumes,
 };
 pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, expulsion, hosts, leader, liveness,

@@ -347,6 +347,7 @@ impl Volumes {
     }
 
     /// The state knows only tasks, and only what their nodes have reported. The engine knows every container.
+    /// Once none runs, the volume also gets the data that they had below it.
     async fn check_unused(&self, name: &str) -> io::Result<()> {
         let mut users = Vec::new();
         for _ in 0..UNUSED_WAIT.0 {
@@ -356,7 +357,8 @@ impl Volumes {
                 .await
                 .map_err(io::Error::other)?;
             if users.is_empty() {
-                return Ok(());
+                let completed = self.runtime.complete_volume(name).await;
+                return completed.map_err(io::Error::other);
             }
             tokio::time::sleep(UNUSED_WAIT.1).await;
         }

@@ -11,6 +11,7 @@ pub mod exec;
 mod exits;
 mod filling;
 mod generic;
+mod inner_directories;
 pub mod log;
 mod memory;
 mod open;
@@ -197,6 +198,11 @@ pub trait Runtime: Send + Sync {
         _identity: &'a str,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Moves into a volume what ended containers have in anonymous volumes below it.
+    fn complete_volume<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// Returns the names of the running containers that have a volume mounted, including those that are no tasks.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::{Stack, is_of};
-use swarmlet_core::model::{MountKind, Node, Task, Version};
+use swarmlet_core::model::{MountKind, Node, Task, Version, printable};
 use swarmlet_core::state::State;
-use swarmlet_core::volumes;
+use swarmlet_core::{inner_volumes, volumes};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
@@ -203,7 +203,8 @@ pub(super) enum Rest {
     Nothing,
 }
 
-/// One line for each volume whose data is only on one of these nodes, with the command that saves it.
+/// One line for each volume whose data is only on one of these nodes, and for each task there with data in no named
+/// volume, with the command that saves it.
 pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Result<Vec<String>> {
     let state = match state(client).await {
         // The first release has no records.
@@ -213,9 +214,34 @@ pub(super) async fn only_on(nodes: &[&str], rest: Rest, client: &Client) -> Resu
     let leaving = state
         .nodes()
         .filter(|node| nodes.contains(&node.id.as_str()));
-    Ok(leaving
-        .flat_map(|node| warnings(&state, node, rest))
-        .collect())
+    let mut lines = Vec::new();
+    for node in leaving {
+        lines.extend(warnings(&state, node, rest));
+        let tasks = client.tasks("", node.id.as_str()).await?;
+        lines.extend(tasks.iter().flat_map(|task| unnamed_data(task, node)));
+    }
+    Ok(lines)
+}
+
+fn unnamed_data(task: &Task, node: &Node) -> Vec<String> {
+    let (name, host) = (task.name(), &node.description.hostname);
+    let lost = inner_volumes::unnamed_paths(task, node).into_iter().map(|path| {
+        let path = printable(path);
+        format!(
+            "WARNING: task {name} has {path} in no named volume, so a task on another node starts without that data: save \
+             it with `swarmlet cp {}:{path} DIRECTORY` while the container exists, and mount a named volume there",
+            task.id
+        )
+    });
+    let moves = task.is_member() && task.is_live() && task.home.is_none();
+    let left = task.spec.written_paths().filter(|_| moves).map(|path| {
+        format!(
+            "WARNING: task {name} writes to {}, which stays on {host}: unless it is shared storage, copy it to the task's \
+             next node",
+            printable(path)
+        )
+    });
+    lost.chain(left).collect()
 }
 
 fn warnings(state: &State, node: &Node, rest: Rest) -> Vec<String> {

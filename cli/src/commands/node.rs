@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
+use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{Availability, ManagerInfo, Node, NodeProblem, NodeSpec, Role, Task};
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::{node_removal, v1};
@@ -221,10 +222,13 @@ async fn update(args: &NodeUpdateArgs, client: &Client) -> Result<ExitCode> {
 /// Asks before the drain of a node whose tasks may have their only data there.
 async fn confirm_drain(node: &Node, client: &Client) -> Result<()> {
     let mut tasks = client.tasks("", node.id.as_str()).await?;
-    tasks.retain(|task| task.is_member() && task.is_live() && !task.volumes().is_empty());
+    let has_data = |task: &Task| {
+        !task.volumes().is_empty() || !inner_volumes::unnamed_paths(task, node).is_empty()
+    };
+    tasks.retain(|task| task.is_member() && task.is_live() && has_data(task));
     let names: Vec<String> = tasks.iter().map(Task::name).collect();
     let what = format!(
-        "A drain moves no volume, so these tasks may find no other node: {}.",
+        "A drain moves no volume, so these tasks may lose data or find no other node: {}.",
         names.join(", ")
     );
     ensure!(

@@ -5,9 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use super::inner_volumes::InnerVolume;
 use crate::model::{
     Mount, NAMESPACE_LABEL, ServiceMode, ServiceSpec, Task, UpdateConfig, UpdateOrder, printable,
 };
+
+const PER_SLOT: &str = "-{{.Task.Slot}}";
 
 /// Warns if an update or a rollback runs two tasks on data that otherwise has one writer.
 #[must_use]
@@ -39,7 +42,7 @@ fn overlap(spec: &ServiceSpec, config: &UpdateConfig, kind: &str) -> Option<Stri
     }
 }
 
-/// Warns about each `VOLUME` of the image for which the specification has no mount. Those of `tasks` that run the same
+/// Warns about each `VOLUME` of the image that is neither at nor below a mount. Those of `tasks` that run the same
 /// image say which there are.
 #[must_use]
 pub fn unnamed_volumes<'a>(
@@ -57,7 +60,7 @@ pub fn unnamed_volumes<'a>(
     let reports = reports.filter_map(|task| task.status.container.as_ref());
     let declared = reports.flat_map(|report| &report.image_volumes);
     let mut paths: BTreeSet<&str> = declared.map(|path| path.trim_end_matches('/')).collect();
-    // A mount of a parent directory does not count: the engine puts an anonymous volume on top of it.
+    paths.retain(|path| InnerVolume::at(&container.mounts, path).is_none());
     for Mount { target, .. } in &container.mounts {
         paths.remove(target.trim_end_matches('/'));
     }
@@ -73,32 +76,41 @@ pub fn unnamed_volumes<'a>(
     paths.into_iter().enumerate().map(warning).collect()
 }
 
-/// What to add for the path at `index` among those without a mount.
-fn addition(spec: &ServiceSpec, path: &str, index: usize) -> String {
-    let stack = spec.labels.get(NAMESPACE_LABEL);
-    let short = stack.and_then(|stack| spec.name.strip_prefix(&format!("{stack}_")));
-    let mounts = spec.task.containers.iter().flat_map(|one| &one.mounts);
-    // The number keeps the name apart from those that earlier warnings have proposed.
-    let suffix = match mounts.count() + index {
-        0 => "data".to_owned(),
-        others => format!("data{}", others + 1),
-    };
-    let key = format!("{}-{suffix}", short.unwrap_or(&spec.name));
+/// The name of a new volume for the path at `index` among those without a mount.
+pub(super) fn proposed_volume(spec: &ServiceSpec, index: usize) -> String {
     // Replicas with one volume would all run on one node, and write to the same files.
     let slot = match spec.mode {
-        ServiceMode::Replicated { replicas } if replicas > 1 => "-{{.Task.Slot}}",
+        ServiceMode::Replicated { replicas } if replicas > 1 => PER_SLOT,
         _ => "",
     };
-    let name = format!("{}-{suffix}{slot}", spec.name);
+    format!("{}-{}{slot}", spec.name, suffix(spec, index))
+}
+
+/// The number keeps the name apart from those that earlier warnings have proposed.
+fn suffix(spec: &ServiceSpec, index: usize) -> String {
+    let mounts = spec.task.containers.iter().flat_map(|one| &one.mounts);
+    match mounts.count() + index {
+        0 => "data".to_owned(),
+        others => format!("data{}", others + 1),
+    }
+}
+
+/// What to add for the path at `index` among those without a mount.
+pub(super) fn addition(spec: &ServiceSpec, path: &str, index: usize) -> String {
+    let stack = spec.labels.get(NAMESPACE_LABEL);
+    let short = stack.and_then(|stack| spec.name.strip_prefix(&format!("{stack}_")));
+    let key = format!("{}-{}", short.unwrap_or(&spec.name), suffix(spec, index));
+    let name = proposed_volume(spec, index);
     if stack.is_none() {
         return format!(
             "run `swarmlet service update --mount-add type=volume,source={name},target={path} {}`",
             spec.name
         );
     }
-    let definition = match slot {
-        "" => format!("{key}:"),
-        _ => format!("{key}: {{name: \"{name}\"}}"),
+    let definition = if name.ends_with(PER_SLOT) {
+        format!("{key}: {{name: \"{name}\"}}")
+    } else {
+        format!("{key}:")
     };
     format!("add `- {key}:{path}` to its `volumes`, and `{definition}` to the top-level `volumes`")
 }
@@ -195,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_mount_at_the_same_path_names_it() {
+    fn only_a_mount_at_or_above_the_path_keeps_it() {
         let mounted = |target: &str| {
             let mount = Mount {
                 target: target.to_owned(),
@@ -203,7 +215,8 @@ mod tests {
             };
             unnamed(|spec| spec.task.containers[0].mounts = vec![mount]).len()
         };
-        assert_eq!(["/data/db", "/data/db/", "/data"].map(mounted), [0, 0, 1]);
+        let targets = ["/data/db", "/data/db/", "/data", "/data/db/wal"];
+        assert_eq!(targets.map(mounted), [0, 0, 0, 1]);
         let other = unnamed(|spec| spec.task.containers[0].image = "other".to_owned());
         assert_eq!(other, [""; 0]);
     }

@@ -7,6 +7,7 @@ pub mod data_warnings;
 pub mod evacuation;
 pub mod files;
 pub mod images;
+pub mod inner_volumes;
 pub mod operations;
 pub mod restore;
 pub mod volumes;

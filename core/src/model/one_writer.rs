@@ -27,6 +27,21 @@ impl Mount {
         !self.read_only && self.kind != MountKind::Tmpfs && !self.source.is_empty()
     }
 
+    /// Whether it is written, and is a named volume or a data directory of the host. People try databases in a directory
+    /// below `/tmp`.
+    pub(crate) fn is_written_data(&self) -> bool {
+        self.is_written() && (!self.is_of_the_host() || self.source.starts_with("/tmp/"))
+    }
+
+    /// Whether each replica of a service has another source.
+    #[must_use]
+    pub fn is_per_slot(&self) -> bool {
+        self.contains(|placeholder| {
+            use Placeholder::{TaskId, TaskName, TaskSlot};
+            matches!(placeholder, TaskSlot | TaskName | TaskId)
+        })
+    }
+
     /// Whether a task on another node may use the same data: the volume has a driver or options such as `type=nfs`, or
     /// the path may belong to a network file system.
     fn may_be_shared(&self) -> bool {
@@ -74,12 +89,10 @@ impl TaskSpec {
         paths.map(|mount| mount.source.as_str())
     }
 
-    /// The mounts through which a task writes to named volumes and to data directories of its host. People try
-    /// databases in a directory below `/tmp`.
+    /// The mounts through which a task writes to named volumes and to data directories of its host.
     pub(crate) fn written_data(&self) -> impl Iterator<Item = &Mount> {
-        let is_data = |mount: &&Mount| !mount.is_of_the_host() || mount.source.starts_with("/tmp/");
         let mounts = self.containers.iter().flat_map(|one| &one.mounts);
-        mounts.filter(|mount| mount.is_written()).filter(is_data)
+        mounts.filter(|mount| mount.is_written_data())
     }
 
     /// The mounts through which a task writes to data that a task on another node may use.

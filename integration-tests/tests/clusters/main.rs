@@ -21,6 +21,7 @@ mod faults;
 mod from_source;
 mod harness;
 mod https;
+mod inner_volumes;
 mod kernel_path;
 mod laptop;
 mod manual;

@@ -252,6 +252,9 @@ impl Rollback {
         let mut warnings: Vec<String> = lost.map(|text| format!("warning: {text}")).collect();
         for part in &parts {
             if let StackChange::PutService { spec, .. } = part {
+                if let Some(service) = state.service_named(&spec.name) {
+                    super::specs::keep_data(state, service, Some(spec))?;
+                }
                 warnings.extend(data_warnings::two_writers(spec));
                 warnings.extend(ports::warnings(state, spec));
             }

@@ -221,6 +221,7 @@ impl Control for ControlService {
                 message: "manually requested rollback".to_owned(),
             };
             let previous = service.previous_spec.as_deref();
+            specs::keep_data(state, service, previous)?;
             let mut warnings = ports::access_warnings(state, previous);
             warnings.extend(ports::opened_routes(state, previous));
             Ok((Some(command), (service.id.to_string(), warnings)))

@@ -127,6 +127,7 @@ pub(super) async fn one(
         }
         Request::RollbackService(request) => {
             let service = resolve::service(state, &request.id)?;
+            specs::keep_data(state, service, service.previous_spec.as_deref())?;
             warnings.extend(ports::access_warnings(
                 state,
                 service.previous_spec.as_deref(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarmlet_core::defaults;
+use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{Service, ServiceSpec};
 use swarmlet_core::private_ports;
 use swarmlet_core::state::State;
@@ -85,8 +86,19 @@ impl ControlService {
         images.set(&mut spec);
         private_ports::replace_tasks(state, service, &mut spec);
         defaults::choose(state, Some(service), &mut spec);
+        keep_data(state, service, Some(&spec))?;
         Ok((service, spec))
     }
+}
+
+/// Refuses a change or a rollback to `spec` that would lose the data of an image's `VOLUME`.
+pub(super) fn keep_data(
+    state: &State,
+    service: &Service,
+    spec: Option<&ServiceSpec>,
+) -> Result<(), Status> {
+    let admitted = spec.map_or(Ok(()), |spec| inner_volumes::admit(state, service, spec));
+    admitted.map_err(|error| Status::failed_precondition(error.to_string()))
 }
 
 /// What a user should know about any new or changed service.

@@ -10,6 +10,7 @@ mod cleanup;
 mod clients;
 mod copy;
 mod copy_owner;
+mod covering;
 mod create;
 mod creations;
 mod directories;
@@ -20,6 +21,7 @@ mod files;
 mod hosts;
 mod identity;
 mod image;
+mod inner_volumes;
 mod inspect;
 mod kills;
 mod load;
@@ -53,7 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bollard::Docker;
@@ -136,6 +138,8 @@ pub struct DockerRuntime {
     pulls: Pulls,
     directories: Directories,
     unlimited_logs: Unlimited,
+    /// Whether no container has data to carry over: see [`inner_volumes`].
+    has_no_coverings: Arc<AtomicBool>,
     /// The networks that the engine has had since the last failed start. Held while networks are changed.
     networks: Arc<Mutex<BTreeSet<NetworkId>>>,
     /// Number of the engine's CPUs in billionths, as last reported; zero before the first report.
@@ -175,6 +179,7 @@ impl DockerRuntime {
             pulls: Pulls::default(),
             directories: Directories::default(),
             unlimited_logs: Unlimited::default(),
+            has_no_coverings: Arc::default(),
             networks: Arc::default(),
             nano_cpus: Arc::default(),
             docker_config: registry::config_dir(),
@@ -423,6 +428,11 @@ impl Runtime for DockerRuntime {
         identity: &'a str,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_named(name, identity).boxed()
+    }
+
+    fn complete_volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        let carried = self.carry_over(move |volume, _| volume.is_below(name), None);
+        async move { carried.await.map(drop) }.boxed()
     }
 
     fn volume_users<'a>(

@@ -12,7 +12,7 @@ use swarmlet_core::model::{Task, TaskId, TaskPort};
 
 use super::creations::Creation;
 use super::shutdown::Run;
-use super::{Answer, CALL_DEADLINE, DockerRuntime, create, hosts, label, network};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, create, hosts, inner_volumes, label, network};
 use crate::runtime::{Container, ContainerState, RuntimeError, Scope, socket_relay};
 
 /// Time limit for creating a container, which includes copying the image's files into new volumes. The request ends
@@ -115,15 +115,43 @@ impl DockerRuntime {
             let labels = body.labels.get_or_insert_default();
             labels.insert(label::ENGINE_RUN.to_owned(), run.to_owned());
         }
-        let (runtime, name) = (self.clone(), task.container_name());
-        let rotates = task.spec.has_compose_defaults();
-        Ok(tokio::spawn(async move {
-            let create = |body| runtime.create_container(&name, body);
-            match rotates {
-                true => runtime.create_rotated(body, create).await,
-                false => create(body).await,
-            }
-        }))
+        let (runtime, task) = (self.clone(), task.clone());
+        Ok(tokio::spawn(
+            async move { runtime.create(&task, body).await },
+        ))
+    }
+
+    async fn create(
+        &self,
+        task: &Task,
+        mut body: ContainerCreateBody,
+    ) -> Result<String, RuntimeError> {
+        if !inner_volumes::has_mounts(task) {
+            return self.create_once(task, body).await;
+        }
+        self.carry_over_for(task, &body).await?;
+        let id = self.create_once(task, body.clone()).await?;
+        let added = self.add_inner_mounts(task, &id, &mut body).await;
+        if added == Ok(false) {
+            return Ok(id);
+        }
+        self.remove_id(&id).await?;
+        added?;
+        self.create_once(task, body).await
+    }
+
+    async fn create_once(
+        &self,
+        task: &Task,
+        body: ContainerCreateBody,
+    ) -> Result<String, RuntimeError> {
+        let name = task.container_name();
+        let create = |body| self.create_container(&name, body);
+        if task.spec.has_compose_defaults() {
+            self.create_rotated(body, create).await
+        } else {
+            create(body).await
+        }
     }
 
     async fn create_container(
@@ -197,10 +225,16 @@ impl DockerRuntime {
     }
 
     pub(super) async fn remove_id(&self, id: &str) -> Result<(), RuntimeError> {
-        let options = RemoveContainerOptionsBuilder::new()
-            .force(true)
-            .v(true)
-            .build();
+        self.remove_with(id, RemoveContainerOptionsBuilder::new().v(true))
+            .await
+    }
+
+    async fn remove_with(
+        &self,
+        id: &str,
+        options: RemoveContainerOptionsBuilder,
+    ) -> Result<(), RuntimeError> {
+        let options = options.force(true).build();
         let client = self.client(CALL_DEADLINE)?;
         match self
             .call(CALL_DEADLINE, client.remove_container(id, Some(options)))
@@ -222,7 +256,9 @@ impl DockerRuntime {
             creation.abort();
         }
         if let Some(id) = self.find(scope, task).await? {
-            self.remove_id(&id).await?;
+            let has_data = self.carry_over_from(&id).await?;
+            self.remove_with(&id, RemoveContainerOptionsBuilder::new().v(!has_data))
+                .await?;
         }
         network::remove_resolver(scope, task);
         self.identities.forget(task);

@@ -305,12 +305,12 @@ fn short(bytes: &[u8]) -> Digest {
 }
 
 /// The path of an open file. No container can redirect it with a link.
-fn inside(file: &File) -> PathBuf {
+pub(super) fn inside(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Opens a directory, and creates it if it is missing. `None` if something else has its name.
-fn subdirectory(parent: &File, name: &str) -> io::Result<Option<File>> {
+pub(super) fn subdirectory(parent: &File, name: &str) -> io::Result<Option<File>> {
     let path = inside(parent).join(name);
     let is_new = match fs::create_dir(&path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
@@ -323,7 +323,7 @@ fn subdirectory(parent: &File, name: &str) -> io::Result<Option<File>> {
     Ok(found)
 }
 
-fn open_directory(path: &Path) -> io::Result<Option<File>> {
+pub(super) fn open_directory(path: &Path) -> io::Result<Option<File>> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match rustix::fs::open(path, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
@@ -349,7 +349,7 @@ fn read(file: &File) -> io::Result<Option<Vec<u8>>> {
     Ok(((length as u64) < MOST_BYTES).then_some(content))
 }
 
-fn in_the_way(name: &str) -> io::Error {
+pub(super) fn in_the_way(name: &str) -> io::Error {
     io::Error::new(
         ErrorKind::InvalidData,
         format!("a container has replaced {name} with a link or another kind of file: remove it"),

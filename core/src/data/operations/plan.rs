@@ -7,8 +7,8 @@ use crate::model::{
     Availability, Node, NodeId, NodeState, Operation, OperationId, OperationKind, OperationPhase,
     Role, RuntimeKind, Service, Task, TaskState, Timestamp, Version, Volume,
 };
-use crate::scheduler;
 use crate::state::State;
+use crate::{inner_volumes, scheduler};
 
 /// An operation that may begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +67,7 @@ pub fn plan_backup(state: &State, name: &str) -> Result<Plan, Refused> {
         .filter(|names| names.iter().any(|it| it == name));
     check_certain(state, [name.to_owned()].into_iter().chain(groups.flatten()))?;
     check_restartable(state, name, owner)?;
+    refuse(inner_volumes::hinders_copy(state, name))?;
     Ok(Plan {
         kind: OperationKind::Backup,
         volumes: vec![name.to_owned()],
@@ -87,6 +88,8 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
     let mut volumes = companions(state, name);
     volumes.retain(|other| tying(state, other).is_some_and(|it| it.node == *source));
     check_certain(state, volumes.iter().cloned())?;
+    let mut names = volumes.iter();
+    refuse(names.find_map(|name| inner_volumes::hinders_move(state, name)))?;
     check_target(state, &volumes, target)?;
     Ok(Some(Plan {
         kind: OperationKind::Move,
@@ -103,6 +106,7 @@ pub fn plan_move(state: &State, name: &str, target: &Node) -> Result<Option<Plan
 /// The target cannot run the volume's services, or the restore would separate volumes that are used together.
 pub fn plan_restore(state: &State, name: &str, target: Option<&Node>) -> Result<Plan, Refused> {
     let source = record(state, name)?.map(|volume| &volume.node);
+    refuse(inner_volumes::hinders_copy(state, name))?;
     let together = companions(state, name);
     let home = |name: &String| {
         let node = state.node(&tying(state, name)?.node)?;
@@ -288,8 +292,11 @@ pub fn companions(state: &State, name: &str) -> Vec<String> {
 
 /// No copy of a volume in doubt counts as its data.
 fn check_certain(state: &State, mut names: impl Iterator<Item = String>) -> Result<(), Refused> {
-    let doubt = names.find_map(|name| crate::volumes::doubt(state, &name));
-    doubt.map_or(Ok(()), |doubt| Err(Refused(doubt)))
+    refuse(names.find_map(|name| crate::volumes::doubt(state, &name)))
+}
+
+fn refuse(reason: Option<String>) -> Result<(), Refused> {
+    reason.map_or(Ok(()), |reason| Err(Refused(reason)))
 }
 
 /// A task continues on a drained or paused node, but could not start there again after a stop.
@@ -340,6 +347,8 @@ fn check_ready(node: &Node) -> Result<(), Refused> {
 
 fn check_target(state: &State, volumes: &[String], target: &Node) -> Result<(), Refused> {
     check_ready(target)?;
+    let mut names = volumes.iter();
+    refuse(names.find_map(|name| inner_volumes::hinders_target(state, name, target)))?;
     scheduler::could_take(state, target, volumes).map_err(|(service, refusal)| {
         Refused(format!(
             "{} cannot run service {service}, which uses the volume ({refusal}): choose another node, or change the \

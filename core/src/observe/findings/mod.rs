@@ -11,6 +11,7 @@
 
 mod aws;
 mod data;
+mod inner_volumes;
 mod nodes;
 mod ports;
 mod requests;
@@ -86,6 +87,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(services::find(state, service, now));
         found.extend(requests::find(service));
         found.extend(ports::private(state, service));
+        found.extend(inner_volumes::find(state, service));
     }
     found.extend(data::find(state, now));
     found.extend(aws::find(state, now));

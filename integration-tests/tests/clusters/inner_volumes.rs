@@ -1,0 +1,172 @@
+//! The data of an image's `VOLUME` below a mount survives, also that of tasks which the last release has started.
+
+use swarmlet_integration_tests::{Host, swarmlet_binary, wait_until};
+
+use crate::cluster::{Cluster, LATER, script};
+use crate::upgrade::{FORMAT_4, release, run, switch};
+
+/// `rows` prints the lines of `/data/db/rows` on one line. The image has the line `image`, and only its user may write.
+const TOOLS: &str = r#"
+rows() { s exec "$1" /bin/busybox cat /data/db/rows | xargs; }
+add() { s exec "$1" /bin/busybox sh -c "echo $2 >>/data/db/rows; : >/data/db/$2; echo $2 >>/data/db/deep/log"; }
+has() { found=$(rows "$1"); [ "$found" = "$2" ] || { echo "$1 has '$found' instead of '$2'"; exit 1; }; }
+refused() { text=$1; shift; ! "$@" >said 2>&1 && grep -q "$text" said || { echo "not refused: $*"; cat said; exit 1; }; }
+create() { name=$1; shift; s service create -q --name "$name" --stop-signal KILL --update-monitor 0s --restart-delay 0s "$@"; }
+"#;
+
+const IMAGE: &str = r#"
+mkdir -p tree/bin tree/data/db/deep; cp /bin/busybox tree/bin
+echo image >tree/data/db/rows; chown -R 70:70 tree/data/db; chmod 700 tree/data/db
+import() { tar -c -C tree . | docker import -c 'CMD ["/bin/busybox", "sleep", "9999"]' -c 'USER 70' -c "VOLUME $2" - "$1"; }
+import store '/data/db /data/db/deep'; import later /data; rm -r tree
+"#;
+
+#[track_caller]
+fn on(host: &Host, commands: &str) -> String {
+    script(host, &format!("{TOOLS}{commands}")).unwrap()
+}
+
+/// Kills the container of a task, and waits for its successor.
+fn crash(host: &Host, task: &str) {
+    let list = format!("docker ps -q --filter label=swarmlet.task.name={task}");
+    let before = on(host, &list);
+    on(host, &format!("docker kill {before}"));
+    let has_successor = || {
+        let (now, read) = (
+            script(host, &list)?,
+            script(host, &format!("s exec {task} /bin/busybox true")),
+        );
+        Ok((now != before && read.is_ok()).then_some(()))
+    };
+    wait_until(LATER, "the next task", has_successor).unwrap();
+}
+
+#[test]
+fn a_volume_of_the_image_is_part_of_the_mount_above_it() {
+    let cluster = Cluster::start(1).unwrap();
+    for host in cluster.hosts.iter() {
+        on(host, IMAGE);
+    }
+    let host = &cluster.hosts[0];
+    on(
+        host,
+        r#"s node update --label-add home=1 host1; here=--constraint=node.labels.home==1
+        create db $here --mount source=data,target=/data store >said 2>&1; ! grep VOLUME said || exit 1
+        add db one; s service update -q --force db; has db 'image one'
+        s volume backup data backup; add db two"#,
+    );
+    crash(host, "db.1");
+    on(
+        host,
+        r#"has db 'image one two'
+        s volume restore --yes data backup; has db 'image one'
+        s service update -q --constraint-rm node.labels.home==1 db
+        s volume move data host2; has db 'image one'; [ "$(s exec db /bin/busybox cat /data/db/deep/log)" = one ]
+        s service update -q --image later db; has db 'image one'
+        s service rollback -q db; s service scale db=2; add db.2 other; s service update -q --force db
+        has db.1 'image one'; has db.2 'image other'"#,
+    );
+    on(
+        host,
+        r#"here=--constraint=node.hostname==host1; rm -rf path; mkdir path
+        create path $here --mount type=bind,source=$PWD/path,target=/data store
+        add path one; s service update -q --force path; has path 'image one'; [ -f path/db/one ]
+        s service scale path=0; while [ -n "$(docker ps -q -f name=path)" ]; do sleep 0.2; done
+        mv path/db path/real; ln -s real path/db; refused 'with a link' s service scale path=1; s service rm path
+        create chosen $here --mount source=other,target=/data --mount type=volume,target=/data/db store
+        add chosen one; s service update -q --force chosen; has chosen image
+        s node update --availability drain host1 2>said; grep 'task chosen.1 .* /data/db' said; rm -r path backup"#,
+    );
+}
+
+#[test]
+fn data_that_cannot_be_in_its_mount_stays_on_its_node() {
+    let cluster = Cluster::start(1).unwrap();
+    let host = &cluster.hosts[0];
+    on(host, IMAGE);
+    // Not every kernel has an NFS client. The device has the form of an export, and tmpfs ignores it.
+    on(
+        host,
+        r#"create db --constraint node.hostname==host1 \
+            --mount source=data,target=/data,volume-opt=type=tmpfs,volume-opt=device=:/export store
+        add db one; s service update -q --force db; has db 'image one'"#,
+    );
+    crash(host, "db.1");
+    on(
+        host,
+        r#"has db 'image one'
+        refused 'task db.1 has the data' s service update --constraint-rm node.hostname==host1 db
+        grep -o '`[^`]*`' said | tr -d '`' | sed 's/^swarmlet /s /' >advice; cat advice; . ./advice; has db 'image one'
+        s service update -q --constraint-rm node.hostname==host1 db; add db two; has db 'image one two'"#,
+    );
+}
+
+#[test]
+fn the_data_of_tasks_of_the_last_release_is_carried_over() {
+    let (old, new) = (release(FORMAT_4).unwrap(), swarmlet_binary().unwrap());
+    let cluster = Cluster::without_swarm().unwrap();
+    let (first, second) = (&cluster.hosts[0], &cluster.hosts[1]);
+    run(
+        first,
+        &new,
+        &format!("init --advertise-addr {}", first.address()),
+    )
+    .unwrap();
+    let token = cluster.token("worker").unwrap();
+    run(
+        second,
+        &old,
+        &format!("join --token {token} {}:2377", first.address()),
+    )
+    .unwrap();
+    cluster.join(&cluster.hosts[2], "worker").unwrap();
+    on(first, IMAGE);
+    on(second, IMAGE);
+    on(
+        first,
+        r#"s node update --label-add home=1 host2
+        for name in updated crashed saved moved scaled first; do
+            create $name --constraint node.labels.home==1 --mount source=$name,target=/data store; add $name one
+        done
+        create pair --replicas 2 --constraint node.labels.home==1 --mount source=pair,target=/data store
+        create direct --constraint node.labels.home==1 --mount source=direct,target=/data store
+        s service update -q --mount-add source=own,target=/data/db --image later direct; s service update -q --mount-rm /data/db direct
+        add direct later
+        add pair.1 one; add pair.2 two; s node update --label-add home=1 host1
+        advice='upgrade swarmlet on host2'
+        refused "$advice" s service update --force updated; refused "$advice" s service scale scaled=0
+        refused "$advice" s volume backup saved backup; refused "$advice" s volume move moved host1
+        s doctor | grep 'task updated.1 has the data'; has updated 'image one'"#,
+    );
+    // The last release loses this line. It must neither return nor be deleted.
+    on(second, "docker kill $(docker ps -q -f name=scaled)");
+    wait_until(LATER, "an empty successor", || {
+        let added = script(first, &format!("{TOOLS}has scaled image; add scaled two"));
+        Ok(added.ok())
+    })
+    .unwrap();
+    let before = cluster.started().unwrap();
+    switch(&cluster, second, &new).unwrap();
+    wait_until(LATER, "the end of the finding", || {
+        Ok((!first.swarmlet(&["doctor"])?.stdout.contains("VOLUME")).then_some(()))
+    })
+    .unwrap();
+    assert_eq!(cluster.started().unwrap(), before);
+    on(second, "docker kill $(docker ps -q -f name=crashed)");
+    on(
+        first,
+        r#"s service update -q --force updated; has updated 'image one'; add updated two
+        [ "$(s exec updated /bin/busybox cat /data/db/deep/log | xargs)" = 'one two' ]
+        s service rollback -q updated; has updated 'image one two'
+        s volume backup saved backup; add saved two; s volume restore --yes saved backup; has saved 'image one'
+        s volume move moved host1; has moved 'image one'
+        s service rm scaled; s service update -q --force pair; has pair.1 'image one'; has pair.2 'image two'
+        create renamed --mount source=scaled,target=/data store; has renamed 'image two'
+        refused 'order stop-first' s service update --force --update-order start-first first; has first 'image one'
+        s service update -q --force --update-order stop-first first; has first 'image one'
+        s service update -q --force direct; has direct 'image later'
+        has crashed 'image one'; rm backup"#,
+    );
+    let outdated = "cd $(docker info -f '{{.DockerRootDir}}')/volumes; cat ????????????*/_data/rows | sort | xargs";
+    assert_eq!(on(second, outdated), "image image one\n");
+}
