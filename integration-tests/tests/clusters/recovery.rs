@@ -5,6 +5,7 @@ mod client;
 mod doubts;
 mod failures;
 mod loads;
+mod mistakes;
 mod releases;
 mod shop;
 
