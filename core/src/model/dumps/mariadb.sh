@@ -53,8 +53,8 @@ dump() {
         echo '-- swarmlet: databases'
     fi
     # One view whose table or function is gone would end the dump. The server lists no columns of such a view.
-    invalid=$(sql information_schema -e "SELECT CONCAT(table_schema, '.', table_name) COLLATE utf8_bin FROM views
-        WHERE table_schema NOT IN ('mysql', 'sys') EXCEPT SELECT CONCAT(table_schema, '.', table_name) FROM columns
+    invalid=$(sql information_schema -e "SELECT CONVERT(CONCAT(table_schema, '.', table_name) USING utf8mb4) COLLATE utf8mb4_bin
+        FROM views WHERE table_schema NOT IN ('mysql', 'sys') EXCEPT SELECT CONCAT(table_schema, '.', table_name) FROM columns
         WHERE table_schema NOT IN ('mysql', 'sys')")
     set --
     while IFS= read -r view; do [ -z "$view" ] || set -- "$@" "--ignore-table=$view"; done <<VIEWS
@@ -99,6 +99,7 @@ preparation() {
 quoted="\`([^\`]|\`\`)*\`"
 
 # Rows have no line breaks, so none looks like a comment. Bodies of routines, triggers and events are between DELIMITERs.
+# If an account cannot be created, its grants must not create it without a password.
 annotate() {
     sed -E "/^([(]|INSERT )/b
         /^DELIMITER ;;\$/,/^DELIMITER ;\$/ {
@@ -106,6 +107,7 @@ annotate() {
             h; s/^[^=]*=($quoted@?|\"[^\"]*\"@?)*([*]. .[*]![0-9]+)? +//; s/( BEFORE | AFTER | ON SCHEDULE |[(]).*//I
             s/['\\\\]/&&/g; s/.*/SELECT 'swarmlet-mark secondary &';;/; G; b
         }
+        s/^(.[*]![0-9]+ SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO)'/\\1,NO_AUTO_CREATE_USER'/; t
         s/^-- swarmlet: [A-Z_]+ [0-9]+\$/SELECT 'swarmlet-stamp &';/; t
         s/^-- Dump completed.*/SELECT 'swarmlet-end';/; t
         h
@@ -132,7 +134,7 @@ grant_stale() {
     *) create="TABLE $stand_in ($columns swarmlet_stand_in int)" ;;
     esac
     rename="SET db = '$database' WHERE db = 'swarmlet_stand_in'"
-    printf '%s\n' "SET sql_mode = ''; CREATE DATABASE swarmlet_stand_in; CREATE $create; $(part '\1\2swarmlet_stand_in.\5\7')
+    printf '%s\n' "SET sql_mode = NO_AUTO_CREATE_USER; CREATE DATABASE swarmlet_stand_in; CREATE $create; $(part '\1\2swarmlet_stand_in.\5\7')
         UPDATE mysql.tables_priv $rename; UPDATE mysql.columns_priv $rename; UPDATE mysql.procs_priv $rename;" |
         sql 2>/dev/null || note_failure "${statement%;}" 'the server refuses it'
     sql -e 'FLUSH PRIVILEGES; DROP DATABASE IF EXISTS swarmlet_stand_in'

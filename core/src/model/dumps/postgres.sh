@@ -160,7 +160,8 @@ password_command() {
 settle_passwords() {
     if is_newer POSTGRES_PASSWORD "$PGUSER:$password"; then newer=true; else newer=false; fi
     {
-        printf '%s\n' "SET search_path = ''; SET log_statement = none; SET log_min_error_statement = panic; BEGIN;
+        printf '%s\n' "SET search_path = ''; SET log_statement = none; SET log_min_error_statement = panic;
+            SET log_min_duration_statement = -1; SET pg_stat_statements.track = none; BEGIN;
             SELECT coalesce(rolpassword, '') AS initial FROM pg_authid WHERE rolname = current_user \\gset
             CREATE TEMPORARY TABLE present AS SELECT * FROM json_to_recordset(convert_from(decode('${present:-5b5d}', 'hex'),
                 'UTF8')::json) AS roles (role name, hash text, expiry timestamptz);" "$attributes"
