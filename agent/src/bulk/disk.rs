@@ -24,6 +24,14 @@ pub(super) fn free_bytes(directory: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
+/// Whether the directory `path` of `top` has a file at any depth. A link out of `top` does not count.
+pub(super) fn has_files_below(top: &Path, path: &str) -> bool {
+    let (Ok(top), Ok(inner)) = (fs::canonicalize(top), fs::canonicalize(top.join(path))) else {
+        return false;
+    };
+    inner.starts_with(top) && usage(inner).is_ok_and(|found| found.files > 0)
+}
+
 /// Estimates the files below a directory, their space on the disk and their length. Files may vanish meanwhile.
 pub(super) fn usage(top: PathBuf) -> io::Result<VolumeReply> {
     fs::read_dir(&top)?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Seek};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
@@ -18,9 +18,10 @@ use swarmlet_proto::v1::volume_request::Kind;
 use swarmlet_proto::v1::{VolumeReply, VolumeRequest, VolumeTidy};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::disk::{free_bytes, temporary, usage};
+use super::disk::{free_bytes, has_files_below, temporary, usage};
 use super::swap::Staging;
 use super::{blocking, observe, program, too_old};
+use crate::runtime::inner_directories::OF_TASKS;
 use crate::runtime::volume::HostVolume;
 use crate::runtime::{Runtime, Scope};
 
@@ -102,7 +103,9 @@ impl Volumes {
                 let unpacked = link.input.read_with(move |body| {
                     tree::unpack(body, &staged.incoming()).map_err(io::Error::other)
                 });
-                unpacked.await.map(counted)
+                let totals = unpacked.await?;
+                self.check_complete(&request).await?;
+                Ok(counted(totals))
             }
             Kind::Install(_) => self.install(&request).await,
             Kind::Tidy(tidy) => self.tidy(&request, tidy).await,
@@ -199,11 +202,54 @@ impl Volumes {
             return Ok(VolumeReply::default());
         };
         let directory = directory(&volume)?;
+        let pending = self.pending(&request.volume).await?;
         blocking(move || {
-            Ok(VolumeReply {
+            let mut found = VolumeReply {
                 free_bytes: free_bytes(&directory)?,
                 labels: volume.labels,
                 ..usage(directory)?
+            };
+            for more in pending.into_iter().filter_map(|data| usage(data).ok()) {
+                found.files += more.files;
+                found.bytes += more.bytes;
+                found.length = Some(found.length().saturating_add(more.length()));
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    async fn pending(&self, name: &str) -> io::Result<Vec<PathBuf>> {
+        self.runtime
+            .pending_data(name)
+            .await
+            .map_err(io::Error::other)
+    }
+
+    /// Refuses staged files without the data of an image's `VOLUME`, if the volume has some.
+    async fn check_complete(&self, request: &VolumeRequest) -> io::Result<()> {
+        let (name, paths) = (request.volume.clone(), request.inner_paths.clone());
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let Some(present) = self.find(&name).await?.and_then(|volume| volume.directory) else {
+            return Ok(());
+        };
+        let staged = self
+            .staging(request)
+            .await?
+            .ok_or_else(unstaged)?
+            .1
+            .incoming();
+        let has_pending = !self.pending(&name).await?.is_empty();
+        blocking(move || {
+            let has = |top: &Path, path: &str| has_files_below(top, path) || has_files_below(top, OF_TASKS);
+            let is_lost = |path: &&String| !has(&staged, path) && (has_pending || has(&present, path));
+            paths.iter().find(is_lost).map_or(Ok(()), |path| {
+                Err(io::Error::other(format!(
+                    "this backup has no file in directory {path} of volume {name}, where the image's VOLUME has its data; \
+                     backups of version 0.3.0 lack that data: choose another backup, or delete the data with --allow-empty"
+                )))
             })
         })
         .await

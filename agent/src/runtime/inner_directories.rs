@@ -14,6 +14,9 @@ use swarmlet_archive::tree::{self, Source};
 
 use super::filling::{in_the_way, inside, open_directory, subdirectory};
 
+/// The directory of a mount with a subdirectory for each task name that does not use the path itself.
+pub(crate) const OF_TASKS: &str = ".swarmlet-tasks";
+
 /// A file next to the data of an anonymous volume: that data was carried over, or is outdated.
 const SETTLED: &str = "swarmlet-settled";
 
@@ -48,6 +51,16 @@ pub(super) fn settle(data: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         created => created.and_then(|_| File::open(data.with_file_name(""))?.sync_all()),
     }
+}
+
+/// Whether the daemon may create files of other users in a directory. An NFS export with `root_squash` forbids that.
+pub(super) fn takes_owners(root: &Path) -> bool {
+    let path = root.join(format!(".swarmlet-probe-{:x}", crate::random::random()));
+    let tried = File::create_new(&path).and_then(|file| {
+        let given = fchown(file, Some(1), Some(1));
+        fs::remove_file(&path).and(given)
+    });
+    !tried.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 /// Makes `data` the directory `subpath` of `root`.

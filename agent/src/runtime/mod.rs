@@ -11,7 +11,7 @@ pub mod exec;
 mod exits;
 mod filling;
 mod generic;
-mod inner_directories;
+pub(crate) mod inner_directories;
 pub mod log;
 mod memory;
 mod open;
@@ -198,6 +198,14 @@ pub trait Runtime: Send + Sync {
         _identity: &'a str,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(volume::unsupported()))
+    }
+
+    /// Returns the directories with data that [`complete_volume`](Self::complete_volume) adds once their containers end.
+    fn pending_data<'a>(
+        &'a self,
+        _name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<PathBuf>, RuntimeError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Moves into a volume what ended containers have in anonymous volumes below it.

@@ -70,7 +70,7 @@ pub(crate) struct SavedVolume {
     /// With postgres or mariadb: leave out indexes, views, grants and other objects that fail, but never rows
     #[arg(long, help_heading = "The backup")]
     pub(crate) skip_failed: bool,
-    /// Accept a dump whose load leaves next to nothing in the volume
+    /// Accept a dump whose load leaves next to nothing in the volume, or files without the data of the image's VOLUME
     #[arg(long, help_heading = "The backup")]
     pub(crate) allow_empty: bool,
     /// File that contains the backup key, for a backup of another cluster

@@ -5,7 +5,7 @@
 //! lasting in its place: see [`Keeping`], and `agent/src/runtime/docker/inner_volumes.rs`. The leader refuses what would
 //! still lose the data. It knows the paths from the statuses of tasks, and only those of main containers.
 //!
-//! | the data | update, rollback | backup of files, restore | move |
+//! | the data | update, rollback, scale-down | backup of files, restore | move |
 //! |---|---|---|---|
 //! | is inside the mount | – | – | refused if the target runs version 0.3.0 |
 //! | is kept apart | refused unless the task stays on its node | refused for the volume above it | refused |
@@ -13,6 +13,8 @@
 //!
 //! A change that mounts anything at the path itself is never refused. Neither is the move from a terminating host, which
 //! saves what it can.
+
+use std::collections::BTreeSet;
 
 use crate::model::{
     ContainerSpec, InvalidSpec, Mount, MountKind, Node, NodeState, Service, ServiceSpec, Task,
@@ -163,9 +165,10 @@ pub fn admit(state: &State, service: &Service, spec: &ServiceSpec) -> Result<(),
     let shrinks = replicas < service.spec.mode.replicas();
     let is_lost = |data: &Outside<'_>| {
         let main = spec.task.container();
-        let is_removed = shrinks && replicas < Some(data.task.slot) && data.is_on_old_node();
+        let is_removed = shrinks && replicas < Some(data.task.slot);
         !main.is_some_and(|main| has_mount_at(main, data.volume.path))
-            && (is_removed || (is_replaced(data.task) && data.is_lost_with(state, &spec.task)))
+            && (is_removed || is_replaced(data.task))
+            && data.is_lost_with(state, &spec.task)
     };
     let tasks = state.tasks_of(&service.id);
     match tasks.flat_map(|task| outside(state, task)).find(is_lost) {
@@ -217,6 +220,29 @@ pub(crate) fn hinders_target(state: &State, name: &str, target: &Node) -> Option
         task.service_name,
         printable(volume.path)
     ))
+}
+
+/// The directories of a volume in which its tasks have the data of an image's `VOLUME`.
+#[must_use]
+pub fn directories(state: &State, name: &str) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for task in users(state, name).filter(|task| task.is_member()) {
+        let is_inside = |volume: &InnerVolume<'_>| {
+            let source = volume.outer.source.replace("{{.Task.Slot}}", &task.place());
+            volume.keeping == Keeping::Inside && source == name
+        };
+        found.extend(inner(task).filter(is_inside).map(|volume| {
+            let path = format!("{}/{}", volume.outer.options.volume.subpath, volume.below);
+            path.trim_start_matches('/').to_owned()
+        }));
+    }
+    // A directory within another one may be empty.
+    let is_outermost = |path: &&String| {
+        !found
+            .iter()
+            .any(|outer| path_below(outer, path).is_some_and(|below| !below.is_empty()))
+    };
+    found.iter().filter(is_outermost).cloned().collect()
 }
 
 /// The paths of a running task whose data is in no named volume, and ends or stays behind if the task leaves its node.

@@ -123,7 +123,9 @@ fn the_nearest_mount_decides_where_the_data_is_kept() {
 
 #[test]
 fn only_what_would_lose_data_is_refused() {
-    assert_eq!(refused(&world(&[volume("data")])), [false; 5]);
+    let plain = world(&[volume("data")]);
+    assert_eq!(refused(&plain), [false; 5]);
+    assert_eq!(directories(&plain.state, "data"), ["db"]);
     assert_eq!(refused(&world(&[nfs()])), [true, true, false, false, false]);
     let reader = world(&[read_only()]);
     assert_eq!(refused(&reader), [false, false, true, true, true]);
@@ -173,6 +175,8 @@ fn each_advice_ends_the_refusal() {
     ] {
         assert!(error.contains(part), "{error}");
     }
+    let stop = |spec: &mut ServiceSpec| spec.mode = ServiceMode::Replicated { replicas: 0 };
+    assert_eq!(change(&world, stop), Err(error));
     let pinned = |host: &str| {
         let constraint = format!("node.hostname=={host}").parse().unwrap();
         change(&world, |spec| {

@@ -6,7 +6,9 @@ use crate::cluster::{Cluster, LATER, script};
 use crate::upgrade::{FORMAT_4, release, run, switch};
 
 /// `rows` prints the lines of `/data/db/rows` on one line. The image has the line `image`, and only its user may write.
+/// With these names of images, no engine asks Docker Hub.
 const TOOLS: &str = r#"
+store=127.0.0.1:9/store later=127.0.0.1:9/later
 rows() { s exec "$1" /bin/busybox cat /data/db/rows | xargs; }
 add() { s exec "$1" /bin/busybox sh -c "echo $2 >>/data/db/rows; : >/data/db/$2; echo $2 >>/data/db/deep/log"; }
 has() { found=$(rows "$1"); [ "$found" = "$2" ] || { echo "$1 has '$found' instead of '$2'"; exit 1; }; }
@@ -18,7 +20,7 @@ const IMAGE: &str = r#"
 mkdir -p tree/bin tree/data/db/deep; cp /bin/busybox tree/bin
 echo image >tree/data/db/rows; chown -R 70:70 tree/data/db; chmod 700 tree/data/db
 import() { tar -c -C tree . | docker import -c 'CMD ["/bin/busybox", "sleep", "9999"]' -c 'USER 70' -c "VOLUME $2" - "$1"; }
-import store '/data/db /data/db/deep'; import later /data; rm -r tree
+import $store '/data/db /data/db/deep'; import $later /data; rm -r tree
 "#;
 
 #[track_caller]
@@ -51,7 +53,7 @@ fn a_volume_of_the_image_is_part_of_the_mount_above_it() {
     on(
         host,
         r#"s node update --label-add home=1 host1; here=--constraint=node.labels.home==1
-        create db $here --mount source=data,target=/data store >said 2>&1; ! grep VOLUME said || exit 1
+        create db $here --mount source=data,target=/data $store >said 2>&1; ! grep VOLUME said || exit 1
         add db one; s service update -q --force db; has db 'image one'
         s volume backup data backup; add db two"#,
     );
@@ -62,18 +64,18 @@ fn a_volume_of_the_image_is_part_of_the_mount_above_it() {
         s volume restore --yes data backup; has db 'image one'
         s service update -q --constraint-rm node.labels.home==1 db
         s volume move data host2; has db 'image one'; [ "$(s exec db /bin/busybox cat /data/db/deep/log)" = one ]
-        s service update -q --image later db; has db 'image one'
+        s service update -q --image $later db; has db 'image one'
         s service rollback -q db; s service scale db=2; add db.2 other; s service update -q --force db
         has db.1 'image one'; has db.2 'image other'"#,
     );
     on(
         host,
         r#"here=--constraint=node.hostname==host1; rm -rf path; mkdir path
-        create path $here --mount type=bind,source=$PWD/path,target=/data store
+        create path $here --mount type=bind,source=$PWD/path,target=/data $store
         add path one; s service update -q --force path; has path 'image one'; [ -f path/db/one ]
         s service scale path=0; while [ -n "$(docker ps -q -f name=path)" ]; do sleep 0.2; done
         mv path/db path/real; ln -s real path/db; refused 'with a link' s service scale path=1; s service rm path
-        create chosen $here --mount source=other,target=/data --mount type=volume,target=/data/db store
+        create chosen $here --mount source=other,target=/data --mount type=volume,target=/data/db $store
         add chosen one; s service update -q --force chosen; has chosen image
         s node update --availability drain host1 2>said; grep 'task chosen.1 .* /data/db' said; rm -r path backup"#,
     );
@@ -88,7 +90,7 @@ fn data_that_cannot_be_in_its_mount_stays_on_its_node() {
     on(
         host,
         r#"create db --constraint node.hostname==host1 \
-            --mount source=data,target=/data,volume-opt=type=tmpfs,volume-opt=device=:/export store
+            --mount source=data,target=/data,volume-opt=type=tmpfs,volume-opt=device=:/export $store
         add db one; s service update -q --force db; has db 'image one'"#,
     );
     crash(host, "db.1");
@@ -125,12 +127,12 @@ fn the_data_of_tasks_of_the_last_release_is_carried_over() {
     on(
         first,
         r#"s node update --label-add home=1 host2
-        for name in updated crashed saved moved scaled first; do
-            create $name --constraint node.labels.home==1 --mount source=$name,target=/data store; add $name one
+        for name in updated crashed saved moved scaled first slipped; do
+            create $name --constraint node.labels.home==1 --mount source=$name,target=/data $store; add $name one
         done
-        create pair --replicas 2 --constraint node.labels.home==1 --mount source=pair,target=/data store
-        create direct --constraint node.labels.home==1 --mount source=direct,target=/data store
-        s service update -q --mount-add source=own,target=/data/db --image later direct; s service update -q --mount-rm /data/db direct
+        create pair --replicas 2 --constraint node.labels.home==1 --mount source=pair,target=/data $store
+        create direct --constraint node.labels.home==1 --mount source=direct,target=/data $store
+        s service update -q --mount-add source=own,target=/data/db --image $later direct; s service update -q --mount-rm /data/db direct
         add direct later
         add pair.1 one; add pair.2 two; s node update --label-add home=1 host1
         advice='upgrade swarmlet on host2'
@@ -158,14 +160,19 @@ fn the_data_of_tasks_of_the_last_release_is_carried_over() {
         r#"s service update -q --force updated; has updated 'image one'; add updated two
         [ "$(s exec updated /bin/busybox cat /data/db/deep/log | xargs)" = 'one two' ]
         s service rollback -q updated; has updated 'image one two'
+        mkdir -p lacking/db; tar -c -C lacking . >lacking.tar; rm -r lacking
+        refused 'no file in directory db' s volume restore --yes saved lacking.tar; has saved 'image one'
         s volume backup saved backup; add saved two; s volume restore --yes saved backup; has saved 'image one'
         s volume move moved host1; has moved 'image one'
         s service rm scaled; s service update -q --force pair; has pair.1 'image one'; has pair.2 'image two'
-        create renamed --mount source=scaled,target=/data store; has renamed 'image two'
+        create renamed --mount source=scaled,target=/data $store; has renamed 'image two'
         refused 'order stop-first' s service update --force --update-order start-first first; has first 'image one'
         s service update -q --force --update-order stop-first first; has first 'image one'
         s service update -q --force direct; has direct 'image later'
-        has crashed 'image one'; rm backup"#,
+        s service update -q --mount-rm /data slipped; s service rollback -q slipped; has slipped 'image one'
+        refused 'no file in directory db' s volume restore --yes saved lacking.tar
+        s volume restore --yes --allow-empty saved lacking.tar; has saved image
+        has crashed 'image one'; rm backup lacking.tar"#,
     );
     let outdated = "cd $(docker info -f '{{.DockerRootDir}}')/volumes; cat ????????????*/_data/rows | sort | xargs";
     assert_eq!(on(second, outdated), "image image one\n");

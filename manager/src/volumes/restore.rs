@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use swarmlet_archive::sealed::{self, Key};
 use swarmlet_core::backup_sets::time_name;
+use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{
     Dump, Operation, OperationAction as Action, OperationKind, OperationPhase as Phase,
 };
@@ -47,7 +48,7 @@ pub struct VolumeRestore {
     pub is_rehearsal: bool,
     /// Whether a named pair may leave out secondary objects that fail.
     pub skips_failed: bool,
-    /// Whether the load of a dump may leave next to nothing.
+    /// Whether the load of a dump may leave next to nothing, and whether files may lack the data of an image's `VOLUME`.
     pub allows_empty: bool,
     /// Whether existing data may be replaced.
     pub replace: bool,
@@ -185,7 +186,13 @@ impl Volumes {
             self.note(unused);
         }
         let driven = self.begin(operation).await?;
-        self.exchange(driven, node, opened, loading, &found).await
+        let inner_paths = if request.allows_empty {
+            Vec::new()
+        } else {
+            inner_volumes::directories(state, name)
+        };
+        self.exchange(driven, node, opened, loading, &found, inner_paths)
+            .await
     }
 
     /// Carries a restore out. `found` describes the files that it replaces.
@@ -196,6 +203,7 @@ impl Volumes {
         mut opened: Opened,
         mut loading: Option<Loading>,
         found: &v1::VolumeReply,
+        inner_paths: Vec<String>,
     ) -> Result<VolumeDone> {
         let (operation, state) = (&driven.operation, self.raft.state());
         let (name, origin, hostname) = (
@@ -209,7 +217,9 @@ impl Volumes {
             if let Some(loading) = &mut loading {
                 self.keep_passwords(loading, name, &mut opened).await;
             }
-            let mut staged = self.stage(operation, opened, &mut node).await?;
+            let mut staged = self
+                .stage(operation, opened, &mut node, inner_paths)
+                .await?;
             let services = driven.hold().await?;
             if let Some(loading) = &loading {
                 staged = self
@@ -254,7 +264,9 @@ impl Volumes {
         let mut node = self.connect(&planned(operation.target.as_ref())?).await?;
         let driven = self.begin(operation).await?;
         let work = async {
-            let mut staged = self.stage(&driven.operation, opened, &mut node).await?;
+            let mut staged = self
+                .stage(&driven.operation, opened, &mut node, Vec::new())
+                .await?;
             if let Some(loading) = &loading {
                 staged = self
                     .make_files(loading, &driven.operation, &mut node, staged.bytes)
@@ -286,6 +298,7 @@ impl Volumes {
         operation: &Operation,
         opened: Opened,
         node: &mut NodeLink,
+        inner_paths: Vec<String>,
     ) -> Result<v1::VolumeReply> {
         let (name, origin) = (&operation.volumes[0], opened.origin());
         // A loaded database is often much smaller than the one that was dumped, so a restore tries its luck.
@@ -300,12 +313,11 @@ impl Volumes {
         node.check_room(&disk, needed)?;
         self.note(format!("unpacking {origin} on {}", node.hostname));
         if !opened.is_dump() {
-            return send(
-                node,
-                staged(operation, name, Kind::Unpack(NOTHING)),
-                opened.content,
-            )
-            .await;
+            let unpack = v1::VolumeRequest {
+                inner_paths,
+                ..staged(operation, name, Kind::Unpack(NOTHING))
+            };
+            return send(node, unpack, opened.content).await;
         }
         let dump = send(
             node,

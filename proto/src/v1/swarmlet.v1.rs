@@ -6357,6 +6357,9 @@ pub struct VolumeRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// For `unpack`: directories that must get files if the volume has some there. Version 0.3.0 ignores them.
+    #[prost(string, repeated, tag = "24")]
+    pub inner_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The values are not stored, and a node refuses one that it does not know.
     #[prost(
         oneof = "volume_request::Kind",

@@ -2,18 +2,17 @@
 //! [`inner_volumes`](super::inner_volumes) has the design.
 
 use std::fmt::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use bollard::models::{ContainerInspectResponse, ContainerSummary, MountPoint};
 use ring::digest::{SHA256, digest};
 use swarmlet_core::inner_volumes::{InnerVolume, Keeping};
-use swarmlet_core::model::{Mount, MountKind, MountOptions, path_below};
+use swarmlet_core::model::{Mount, MountKind, MountOptions, Timestamp, path_below};
 
 use super::label;
 use super::volumes::is_anonymous;
-
-/// The directory of a mount with a subdirectory for each task name that does not use the path itself.
-const OF_TASKS: &str = ".swarmlet-tasks";
+use crate::runtime::inner_directories::OF_TASKS;
 
 /// An anonymous volume that the engine has put over a part of a mount.
 #[derive(Debug, Clone)]
@@ -85,11 +84,22 @@ impl Covering {
         })
     }
 
-    /// Whether it has a slot other than the first, which is no part of the mount's source.
+    /// Whether it has a slot other than the first. The engine does not say whether other replicas share its mount.
     pub(super) fn is_further_replica(&self) -> bool {
         let slot = self.task_name.rsplit('.').next().unwrap_or_default();
-        let mut numbers = self.outer.source.split(|c: char| !c.is_ascii_digit());
-        slot.parse::<u32>().is_ok_and(|slot| slot > 1) && !numbers.any(|number| number == slot)
+        slot.parse::<u32>().is_ok_and(|slot| slot > 1)
+    }
+
+    /// Whether a directory has changed after the end of the container.
+    pub(super) fn has_ended_before(&self, directory: &Path) -> bool {
+        let LastRun::EndedAt(end) = &self.last_run else {
+            return false;
+        };
+        let changed = directory.metadata().and_then(|found| found.modified()).ok();
+        let since = changed.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        since.is_some_and(|since| {
+            Timestamp(0).after(since).to_string().trim_end_matches('Z') > end.as_str()
+        })
     }
 
     /// Whether the container of another task has other data at the same place, or may use the files that are there.
@@ -192,4 +202,38 @@ fn source(mount: &MountPoint) -> &str {
 
 pub(super) fn label_of<'a>(container: &'a ContainerSummary, name: &str) -> Option<&'a String> {
     container.labels.as_ref()?.get(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn covering(task_name: &str, ended_at: &str) -> Covering {
+        let found = json!({
+            "Id": "5e1f",
+            "State": {"Running": false, "FinishedAt": ended_at},
+            "Config": {"Labels": {label::TASK_NAME: task_name}},
+            "Mounts": [
+                {"Type": "bind", "Source": "/home/ec2-user/db", "Destination": "/data", "RW": true},
+                {"Type": "volume", "Name": "a".repeat(64), "Source": "/v/_data", "Destination": "/data/db", "RW": true},
+            ],
+        });
+        coverings(serde_json::from_value(found).unwrap()).remove(0)
+    }
+
+    #[test]
+    fn a_digit_in_the_source_is_no_slot() {
+        let further = ["db.1", "db.2"].map(|name| covering(name, "").is_further_replica());
+        assert_eq!(further, [false, true]);
+    }
+
+    #[test]
+    fn a_directory_that_has_changed_after_the_end_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        let ends = ["2020-01-01T00:00:00.5Z", "2999-01-01T00:00:00Z"];
+        let is_newer = ends.map(|end| covering("db.1", end).has_ended_before(directory.path()));
+        assert_eq!(is_newer, [true, false]);
+    }
 }

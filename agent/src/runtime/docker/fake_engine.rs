@@ -99,5 +99,8 @@ pub(super) fn runtime<R: Into<Reply>>(
     let socket = directory.path().join("docker.sock");
     let count = engine(&socket, answer);
     let host = format!("unix://{}", socket.display());
-    (DockerRuntime::new(Some(&host)).unwrap(), count, directory)
+    let runtime = DockerRuntime::new(Some(&host)).unwrap();
+    // No script has a container of version 0.3.0, so none needs to answer the search for one.
+    runtime.has_no_coverings.store(true, Ordering::Relaxed);
+    (runtime, count, directory)
 }

@@ -6,7 +6,8 @@
 //! As under Compose, replicas do not share it: all but the first have theirs below `.swarmlet-tasks`.
 //!
 //! **A container of version 0.3.0** keeps its anonymous volume while it runs. Once it has ended, the data is *carried
-//! over*: before a container with its name or its mount starts, before it is removed, and before its volume is copied.
+//! over*: when the end is noticed, and in any case before a container with its name or its mount starts, before it is
+//! removed, and before its volume is copied.
 //!
 //! # Invariants
 //!
@@ -22,6 +23,7 @@
 //! |---|---|
 //! | the agent or the host dies at any step | the step is repeated: see [`directories`](crate::runtime::inner_directories) |
 //! | the data cannot be carried over | no successor starts, the container stays, and backups of the volume fail |
+//! | a task on another node has filled the directory of a shared path since | that data stays, and the old data is kept |
 //! | the successor starts first | it is rejected, and the old task continues |
 
 use std::collections::BTreeMap;
@@ -39,9 +41,9 @@ use swarmlet_core::model::{MountKind, OneOff, Task, TaskState, path_below};
 
 use super::covering::{Covering, LastRun, coverings, label_of, may_have_covering};
 use super::mounts::SUBPATH_SINCE;
-use super::volumes::fresh_identity;
+use super::volumes::{fresh_identity, off_thread};
 use super::{Answer, CALL_DEADLINE, DockerRuntime, label};
-use crate::runtime::{RuntimeError, inner_directories as directories};
+use crate::runtime::{Container, RuntimeError, inner_directories as directories};
 
 impl DockerRuntime {
     /// Prepares what takes the place of the anonymous volumes of the new container `id`, and adds the mounts to its
@@ -126,6 +128,26 @@ impl DockerRuntime {
         Ok(all
             .iter()
             .any(|volume| volume.container == id && directories::has_files(&volume.data)))
+    }
+
+    /// Carries over the data of a container that has ended, because its successor may start on another node. A successor
+    /// on this node tries again, and reports the error.
+    pub(super) async fn carry_over_after(&self, container: &Container) {
+        if !container.is_running()
+            && let Err(error) = self.carry_over_from(&container.id).await
+        {
+            tracing::warn!(%error, "the data of an ended container is still in its anonymous volume");
+        }
+    }
+
+    /// The directories of the anonymous volumes whose data a volume has yet to get.
+    pub(super) async fn pending_for(&self, name: &str) -> Result<Vec<PathBuf>, RuntimeError> {
+        let all = self.carry_over(|_, _| false, None).await?.into_iter();
+        let inside = all.filter(|one| one.is_below(name) && one.keeping == Keeping::Inside);
+        Ok(inside
+            .map(|one| one.data)
+            .filter(|data| directories::is_pending(data))
+            .collect())
     }
 
     /// Carries over the data of the ended containers that `concerns` selects; it also gets all containers with their task
@@ -223,6 +245,10 @@ impl DockerRuntime {
         let (root, subpath) = if let Some(root) = self.outer_directory(last).await? {
             let place = root.join(last.subpath(false));
             let is_occupied = place.is_dir() && directories::has_files(&place);
+            if is_occupied && last.outer.kind == MountKind::Bind && last.has_ended_before(&place) {
+                tracing::warn!(task = name, data = %data.display(), place = %place.display(), "newer data is in the place of an anonymous volume, which stays");
+                return settle(last).await;
+            }
             let is_own = last.is_further_replica()
                 || tasks.iter().any(|other| last.has_rival(other, is_occupied))
                 || root.join(last.own_directory()).exists();
@@ -271,7 +297,10 @@ impl DockerRuntime {
                 .inspect_named(source)
                 .await?
                 .and_then(|one| one.directory),
-            MountKind::Bind | MountKind::Tmpfs => Some(source.into()),
+            MountKind::Bind | MountKind::Tmpfs => {
+                let root = PathBuf::from(source);
+                off_thread(move || directories::takes_owners(&root).then_some(root)).await?
+            }
         })
     }
 }

@@ -352,7 +352,14 @@ impl Runtime for DockerRuntime {
         scope: &'a Scope,
         task: &'a TaskId,
     ) -> BoxFuture<'a, Result<Option<Container>, RuntimeError>> {
-        self.inspect_task(scope, task).boxed()
+        async move {
+            let found = self.inspect_task(scope, task).await?;
+            if let Some(container) = &found {
+                self.carry_over_after(container).await;
+            }
+            Ok(found)
+        }
+        .boxed()
     }
 
     fn list<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Listed, RuntimeError>> {
@@ -428,6 +435,13 @@ impl Runtime for DockerRuntime {
         identity: &'a str,
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         self.remove_named(name, identity).boxed()
+    }
+
+    fn pending_data<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<PathBuf>, RuntimeError>> {
+        self.pending_for(name).boxed()
     }
 
     fn complete_volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {

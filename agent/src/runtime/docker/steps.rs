@@ -126,10 +126,10 @@ impl DockerRuntime {
         task: &Task,
         mut body: ContainerCreateBody,
     ) -> Result<String, RuntimeError> {
+        self.carry_over_for(task, &body).await?;
         if !inner_volumes::has_mounts(task) {
             return self.create_once(task, body).await;
         }
-        self.carry_over_for(task, &body).await?;
         let id = self.create_once(task, body.clone()).await?;
         let added = self.add_inner_mounts(task, &id, &mut body).await;
         if added == Ok(false) {

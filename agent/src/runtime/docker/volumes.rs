@@ -156,7 +156,8 @@ impl DockerRuntime {
         }
         for id in users.into_iter().filter_map(|user| user.id) {
             // Without force, a container that was started in the meantime stays, and so does the volume.
-            let options = RemoveContainerOptionsBuilder::new().v(true).build();
+            let has_data = self.carry_over_from(&id).await?;
+            let options = RemoveContainerOptionsBuilder::new().v(!has_data).build();
             self.call(CALL_DEADLINE, client.remove_container(&id, Some(options)))
                 .await?;
         }
