@@ -72,5 +72,6 @@ pub use tasks::{
 };
 use traffic::handover;
 pub use traffic::{
-    certificates, endpoints, failed_requests, fall_back, guards, networks, private_ports, redirects,
+    certificates, endpoints, failed_requests, fall_back, guard_delivery, guards, networks,
+    private_ports, redirects,
 };

@@ -86,7 +86,7 @@ pub(super) async fn wait_for_service(id: &str, flags: &WaitFlags, client: &Clien
     wait_for_nodes(scope, flags, client).await
 }
 
-/// Waits until every node has the guards of some services. `core/src/traffic/guards/delivery.rs` has the design.
+/// Waits until every node has the guards of some services. `core/src/traffic/guard_delivery.rs` has the design.
 ///
 /// # Errors
 /// A host that may serve clients lacks one.

@@ -1,10 +1,12 @@
 //! What the answers of its tasks say about a service. `traffic/failed_requests` has the design.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 
 use super::id::TaskId;
+use super::service::Service;
 use super::time::Timestamp;
 
 /// A number of HTTP requests that tasks have received. Requests whose client has left before the answer are left out.
@@ -87,6 +89,30 @@ impl FailedRequests {
     pub fn is_suspect(&self, task: &TaskId) -> bool {
         let suspects = self.suspects.as_ref();
         suspects.is_some_and(|suspects| suspects.tasks.contains(task))
+    }
+}
+
+impl SuspectTasks {
+    /// How long a suspicion outlasts the warm-up. A version that fails only some requests may have answered the last one.
+    pub(crate) const OVERTIME: Duration = Duration::from_secs(5);
+}
+
+impl Service {
+    /// The time that suspects may add to an update without progress.
+    pub(crate) fn longest_suspicion(&self) -> Duration {
+        let longest = self
+            .spec
+            .release
+            .warm_up()
+            .saturating_add(SuspectTasks::OVERTIME);
+        let suspects = self.failed_requests.suspects.as_ref();
+        suspects.map_or(Duration::ZERO, |_| longest)
+    }
+
+    /// What a user can do if most of its requests fail.
+    pub(crate) fn failing_advice(&self) -> String {
+        let name = &self.spec.name;
+        format!("read `swarmlet route logs --failed {name}` and `swarmlet service logs {name}`")
     }
 }
 

@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod endpoints;
 pub mod failed_requests;
 pub mod fall_back;
+pub mod guard_delivery;
 pub mod guards;
 pub(crate) mod handover;
 pub mod networks;

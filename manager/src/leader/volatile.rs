@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use swarmlet_core::autoscale::{self, CpuUse};
 use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
-use swarmlet_core::guards::GuardChanges;
+use swarmlet_core::guard_delivery::GuardChanges;
 use swarmlet_core::model::{NodeId, RequestTotals, TaskId, Version};
 use swarmlet_core::release::{self, Counted};
 use swarmlet_core::usage::{History, Traffic};

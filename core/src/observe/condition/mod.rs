@@ -289,7 +289,7 @@ fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
             format!("{logs}, then deploy a corrected version")
         }
         Word::CrashLoop | Word::Unhealthy | Word::Restarting => logs,
-        Word::Failing => failing_advice(service),
+        Word::Failing => service.failing_advice(),
         Word::Rejected => format!(
             "correct the service; `swarmlet service ps --no-trunc {name}` shows each attempt"
         ),
@@ -302,10 +302,4 @@ fn advice(word: Word, service: &Service, detail: &str) -> Option<String> {
         Word::NodeLost => "check the node with `swarmlet node ls` and `swarmlet doctor`".to_owned(),
         _ => return None,
     })
-}
-
-/// What a user can do if most requests of a service fail.
-pub(crate) fn failing_advice(service: &Service) -> String {
-    let name = &service.spec.name;
-    format!("read `swarmlet route logs --failed {name}` and `swarmlet service logs {name}`")
 }

@@ -17,7 +17,7 @@ pub(super) fn find(service: &Service) -> Option<Finding> {
         .filter(|_| !service.removing)?;
     let name = &service.spec.name;
     let text = format!("{name}: {}: {outage}", condition::Word::Failing);
-    let found = Warning.of("services", text, &condition::failing_advice(service));
+    let found = Warning.of("services", text, &service.failing_advice());
     let posted_from = outage.since.after(POSTED_AFTER);
     Some(found.posted(FAILING, name, Some(posted_from)).outage())
 }

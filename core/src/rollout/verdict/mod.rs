@@ -39,7 +39,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::condition;
 use crate::data_warnings;
 use crate::model::{
     Condition, Failure, RestartCondition, Service, ServiceId, Task, TaskState, Timestamp,
@@ -241,7 +240,7 @@ pub(crate) fn judge_alone(state: &State, id: &ServiceId, goal: &Goal, now: Times
     if report.verdict == Verdict::Converged
         && let Some(outage) = service.failed_requests.outage
     {
-        let (name, advice) = (&service.spec.name, condition::failing_advice(service));
+        let (name, advice) = (&service.spec.name, service.failing_advice());
         let warning = format!("service {name}: {outage}: {advice}");
         report.warnings.push(warning);
     }

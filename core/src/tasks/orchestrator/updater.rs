@@ -574,7 +574,7 @@ pub(crate) fn progress_deadline(state: &State, service: &Service) -> Option<Time
         .chain(held_until)
         .fold(status.started_at, Timestamp::max);
     let patience = config.progress_deadline() + config.delay() + config.monitor();
-    let patience = patience.saturating_add(crate::failed_requests::longest_suspicion(service));
+    let patience = patience.saturating_add(service.longest_suspicion());
     let wrong_port = ports::misdirected(state, service).map(|(_, at)| at);
     let ports = wrong_port.into_iter().chain(lost_port);
     ports.chain([last.after(patience)]).min()

@@ -43,7 +43,6 @@ use std::time::Duration;
 
 use self::history::{History, SAMPLE};
 use self::update::Update;
-pub(crate) use self::update::longest_suspicion;
 use crate::command::Command;
 use crate::model::{
     FailedRequests, RequestOutage, RequestTotals, Service, Task, TaskId, TaskState, Timestamp,

@@ -6,17 +6,13 @@ use super::history::{History, KEPT, PRESENT};
 use super::{Case, LASTING, is_broken};
 use crate::command::Command;
 use crate::model::{
-    DeploymentState, FailureAction, LbPolicy, Service, SuspectTasks, Task, TaskId, Timestamp,
-    UpdateState,
+    DeploymentState, FailureAction, LbPolicy, SuspectTasks, Task, TaskId, Timestamp, UpdateState,
 };
 use crate::orchestrator::ports::is_deaf;
 use crate::orchestrator::{fail_update, was_deployed};
 
 /// So few requests make tasks suspect. The update would otherwise complete before a quiet site has had a sample.
 const HINT: u64 = 5;
-
-/// How long a suspicion outlasts the warm-up. A version that fails only some requests may have answered the last one.
-const OVERTIME: Duration = Duration::from_secs(5);
 
 /// From the opening of a port, which is known to a second, until the leader has heard of its first requests.
 const FIRST_REPORT: Duration = Duration::from_secs(3);
@@ -28,14 +24,6 @@ pub(super) struct Update<'a> {
     /// The requests of the last deployed version, and of the running tasks of the new one.
     old: History,
     new: History,
-}
-
-/// The time that suspects may add to an update without progress.
-pub(crate) fn longest_suspicion(service: &Service) -> Duration {
-    let suspects = service.failed_requests.suspects.as_ref();
-    suspects.map_or(Duration::ZERO, |_| {
-        service.spec.release.warm_up().saturating_add(OVERTIME)
-    })
 }
 
 pub(super) fn suspects(case: &Case<'_>, update: Option<&Update<'_>>) -> Option<SuspectTasks> {
@@ -142,7 +130,7 @@ impl<'a> Update<'a> {
     /// Whether a task of a failing version still has time to show that it works.
     fn is_awaited(&self, task: &Task, since: Timestamp) -> bool {
         let warm_at = self.warm_at(task, since.max(self.case.began));
-        self.case.service.is_held() || self.case.now < warm_at.after(OVERTIME)
+        self.case.service.is_held() || self.case.now < warm_at.after(SuspectTasks::OVERTIME)
     }
 
     /// Whether the first requests of a busy site have not reached the new version yet, because its port opens late.

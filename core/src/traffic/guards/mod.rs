@@ -17,13 +17,12 @@
 //! | an older manager, agent or client reads the route | it refuses the route (`proto/src/convert/ports.rs`) |
 //! | an older balancer still listens | it finds no endpoints (`lb/src/table/route.rs`) |
 //! | the passwords are missing or unreadable | every client gets 401 |
-//! | a node is cut off from the managers | it keeps its last table, with or without the guard; the command fails (`delivery.rs`) |
+//! | a node is cut off from the managers | it keeps its last table, with or without the guard; the command fails (`../guard_delivery.rs`) |
 //! | a misspelt key would end a guard | the file is refused (`compat/compose/src/guard_keys.rs`) |
 //! | a removal would open a route that relies on the guard | it is refused, unless the user allows that (`inherited.rs`) |
 //! | a rollback returns to a version without the guard | the guard ends, with a warning |
 //! | a rollback returns to earlier passwords of the same secret | the current ones stay |
 
-mod delivery;
 mod inherited;
 mod passwords;
 mod returning;
@@ -39,7 +38,6 @@ use crate::model::{
 use crate::private_ports::exposed;
 use crate::rules;
 use crate::state::State;
-pub use delivery::{GuardChanges, GuardDelivery};
 pub use inherited::{check_removal, gap, lost_with_name, opened};
 pub use passwords::{check_passwords, passwords};
 pub(crate) use returning::returning;
@@ -344,7 +342,7 @@ fn guarded(spec: &ServiceSpec) -> impl Iterator<Item = &PortSpec> {
 }
 
 /// The lines `USER:PASSWORD` that pass a port; `None` if it has no such guard, or the secret is gone.
-fn users<'a>(state: &'a State, port: &PortSpec) -> Option<BTreeSet<&'a str>> {
+pub(crate) fn users<'a>(state: &'a State, port: &PortSpec) -> Option<BTreeSet<&'a str>> {
     let secret = state.file(port.options.route.as_ref()?.basic_auth_id.as_ref()?)?;
     Some(BTreeSet::from_iter(passwords(&secret.spec.content).ok()?))
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::command::Command;
 use crate::diagnosis::{Failing, Heard, Observation, ProbedPort};
 use crate::drain::{Acks, NodeAck};
+use crate::guard_delivery::GuardChanges;
 use crate::model::{Closed, Content, FileId, FileKind, FileSpec, LbPolicy, NodeDescription};
 use crate::schema::{self, Asked, FEATURES};
 use crate::testing::{World, ingress, node, node_id, service_id, spec};

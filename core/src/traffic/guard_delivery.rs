@@ -18,9 +18,9 @@
 
 use std::collections::BTreeMap;
 
-use super::users;
 use crate::diagnosis::{self, Heard, HostReach};
 use crate::drain::Acks;
+use crate::guards::users;
 use crate::model::{
     Node, PortSpec, ProblemKind, RouteOption, Service, ServiceId, Timestamp, Version,
 };
