@@ -22,7 +22,7 @@
 //! |---|---|
 //! | the destination cannot be listed | nothing is recorded; the next attempt fails |
 //! | an automount has expired | the listing mounts it again; if that fails, the mount is gone |
-//! | a manager leads for the first time | it needs the mount of the others, unless it has the last good set, as a file server does |
+//! | a manager leads for the first time | it needs the mount of the others, unless that is a partition such as `/var`, or it has the last good set, as a file server does |
 //! | each manager has its own directory | a new leader lacks the last good set: a finding, and a new set |
 //! | a restored cluster names a set that has expired | no loss, because a later set is complete |
 //! | a manager runs version 0.3 | nothing is recorded until it is upgraded |
@@ -39,6 +39,9 @@ use crate::state::State;
 
 /// How long a loss stays a finding after a later set is complete. A weekly look at `doctor` still finds it.
 const LOSS_SHOWN_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// A mount at one of these is how a host divides its own disks. Other hosts need not have it.
+const PARTITIONS: [&str; 5] = ["/home", "/opt", "/usr", "/var", "/var/lib"];
 
 /// What a leader has found at the destination.
 #[derive(Debug, Clone)]
@@ -123,6 +126,7 @@ impl BackupSchedule {
         let of_others = || {
             known
                 .values()
+                .filter(|point| !PARTITIONS.contains(&point.as_str()))
                 .max_by_key(|point| point.len())
                 .filter(|_| !has_sets)
         };

@@ -169,6 +169,19 @@ fn another_leader_needs_the_mount_unless_it_has_the_sets() {
 }
 
 #[test]
+fn another_leader_needs_no_partition_of_the_first() {
+    let mut site = Site::new();
+    site.check(1, NFS);
+    site.back_up();
+    site.sets.clear();
+    let mut schedule = site.schedule().clone();
+    let mounts = &mut schedule.observed.as_mut().unwrap().mounts;
+    mounts.insert(node_id(1).to_string(), "/var".to_owned());
+    assert_eq!(schedule.gone_mount(&site.found(2, "")), None);
+    assert_eq!(schedule.gone_mount(&site.found(1, "")), Some("/var"));
+}
+
+#[test]
 fn a_loss_outlasts_the_next_set_by_a_week() {
     let mut site = Site::new();
     site.back_up();
