@@ -56,6 +56,13 @@ impl Case<'_> {
                 _ => self.until("waits for its promotion", None),
             };
         }
+        let suspects = service.failed_requests.suspects.as_ref();
+        if suspects.is_some_and(|suspects| suspects.since.is_some()) {
+            let warm_up = Value::Duration(service.spec.release.warm_up());
+            return format!(
+                "requests to its new tasks fail; that is allowed for a warm-up of {warm_up}"
+            );
+        }
         let limit = service.spec.update.progress_deadline();
         let runs = |task: &&Task| task.status.state == TaskState::Running;
         if self.tally.job.is_some() && self.tally.newest.iter().any(runs) {

@@ -18,7 +18,7 @@
 //!
 //! - An update fails only if tasks that are past their warm-up have failed half of their latest 20 or more requests, and the
 //!   very last ones.
-//! - It does not fail if the last deployed version fails a tenth of its requests. A rejected version excuses no other.
+//! - It does not fail if the last deployed version fails a tenth of its requests, up to the last ones. A rejected version excuses no other.
 //! - A rollback neither waits nor fails because of answers.
 //! - Silence ends no outage, and no suspicion of a paused update. Repeating that update fails again.
 //!

@@ -210,6 +210,26 @@ fn a_broken_version_fails_at_any_rate_that_gives_a_sample() {
 }
 
 #[test]
+fn a_quiet_site_loses_no_further_task_to_a_version_without_a_good_answer() {
+    for (replicas, edit, images) in [
+        (3, (|_| ()) as fn(&mut ServiceSpec), "0 0 100"),
+        (1, start_first, "0"),
+    ] {
+        let mut site = Site::new(replicas, "0", 1, edit);
+        assert_eq!(site.deploy("100").0, UpdateState::Paused);
+        site.run(3);
+        assert_eq!(site.images(), images);
+    }
+}
+
+#[test]
+fn an_incident_that_is_over_excuses_no_version() {
+    let mut site = Site::new(1, "0/20", 4, |_| ());
+    site.run(25);
+    assert_eq!(site.deploy("100").0, UpdateState::Paused);
+}
+
+#[test]
 fn nineteen_failed_requests_prove_nothing() {
     for (count, expected) in [(19, UpdateState::Completed), (20, UpdateState::Paused)] {
         let mut site = Site::new(1, "0", 0, |_| ());
@@ -265,11 +285,11 @@ fn a_rejected_version_fails_again_and_excuses_no_other() {
             .failure()
             .unwrap()
             .reason
-            .split_once(" from the old")
+            .split_once(". Correct")
             .unwrap()
             .0,
         "service web is down: to get it back, run `swarmlet service rollback web`. Cause: service update paused: \
-         update paused due to failed requests: 100 of 100 got 5xx or an invalid answer from the new version, and 0 of 125"
+         update paused due to 5xx or invalid answers to 100 of 100 requests (the old version: 0 of 125)"
     );
     site.rate = 0;
     site.run(300);

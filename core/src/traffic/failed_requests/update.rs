@@ -11,7 +11,8 @@ use crate::model::{
 use crate::orchestrator::ports::is_deaf;
 use crate::orchestrator::{fail_update, was_deployed};
 
-/// So few requests make tasks suspect. The update would otherwise complete before a quiet site has had a sample.
+/// So few requests make tasks suspect if half of them fail, and fewer do if all fail. The update would otherwise complete
+/// before a quiet site has had a sample.
 const HINT: u64 = 5;
 
 /// From the opening of a port, which is known to a second, until the leader has heard of its first requests.
@@ -73,7 +74,8 @@ impl<'a> Update<'a> {
                 && times.is_some_and(|(newest, own)| newest.since(own) < KEPT)
         };
         let is_sticky = matches!(spec.lb.policy(), LbPolicy::Cookie | LbPolicy::SourceHash);
-        let excuses = old.latest(KEPT).reaches(10)
+        // An incident that is over must not let its hurried fix through.
+        let excuses = (old.latest(KEPT).reaches(10) && old.latest(LASTING).errors > 0)
             || old.latest(LASTING).reaches(25)
             || (is_sticky && old_tasks().any(has_bad_user));
         (!excuses).then(|| Self {
@@ -98,8 +100,8 @@ impl<'a> Update<'a> {
         let has_failed = is_broken(new) && history.keeps_failing() && !history.answers_well();
         (has_failed && !service.is_held()).then(|| {
             let cause = format!(
-                "failed requests: {new} got 5xx or an invalid answer from the new version, and {old} from the old one; \
-                 --update-fail-on-5xx=false turns this check off"
+                "5xx or invalid answers to {new} requests (the old version: {old}). Correct the new version, or turn \
+                 this check off for the service with --update-fail-on-5xx=false (x-update-fail-on-5xx in a stack)"
             );
             fail_update(state, service, &cause)
         })
@@ -121,16 +123,26 @@ impl<'a> Update<'a> {
             .new
             .last_error()
             .is_some_and(|at| now.since(at) < PRESENT);
-        let begins = has_fresh_error && present.requests >= HINT && present.reaches(50);
+        let begins =
+            has_fresh_error && present.reaches(if present.requests < HINT { 100 } else { 50 });
+        let was_chance =
+            present.requests > present.errors * 2 && self.new.latest(KEPT).errors < HINT;
         continued
             .or(begins.then_some(now))
-            .filter(|_| !self.new.answers_well())
+            .filter(|_| !was_chance && !self.new.answers_well())
     }
 
     /// Whether a task of a failing version still has time to show that it works.
     fn is_awaited(&self, task: &Task, since: Timestamp) -> bool {
         let warm_at = self.warm_at(task, since.max(self.case.began));
-        self.case.service.is_held() || self.case.now < warm_at.after(SuspectTasks::OVERTIME)
+        let now = self.case.now;
+        // On a quiet site, the sample takes longer than the warm-up.
+        let gathers_sample = self.new.latest(KEPT).reaches(100)
+            && self
+                .new
+                .last_error()
+                .is_some_and(|at| now.since(at) < LASTING);
+        self.case.service.is_held() || gathers_sample || now < warm_at.after(SuspectTasks::OVERTIME)
     }
 
     /// Whether the first requests of a busy site have not reached the new version yet, because its port opens late.

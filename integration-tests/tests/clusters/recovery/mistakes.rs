@@ -170,14 +170,14 @@ fn a_port_stays_closed(shop: &Shop) -> Result<()> {
 
 fn the_database_has_a_wrong_name(shop: &Shop) -> Result<()> {
     let edit = "s/DATABASE: shop/DATABASE: sohp/";
-    deploy_wrong(shop, edit, "failed requests")?;
+    deploy_wrong(shop, edit, "5xx or invalid answers")?;
     says(
         shop,
         "swarmlet doctor --format json || :",
         "\"Outage\":true",
     )?;
     says(shop, "swarmlet service ls", "most requests get 5xx")?;
-    let error = deploy_wrong(shop, edit, "failed requests")?;
+    let error = deploy_wrong(shop, edit, "5xx or invalid answers")?;
     follow(shop, &error, "rollback")?;
     shop.ok("! (swarmlet doctor || :) | grep outage").map(drop)
 }
