@@ -4,7 +4,7 @@ use std::io::{Cursor, Read};
 use std::time::Duration;
 
 use swarmlet_core::command::Command;
-use swarmlet_core::model::{Dump, Operation, ServiceSpec, TaskId};
+use swarmlet_core::model::{Dump, Operation, OperationKind, ServiceSpec, Task, TaskId};
 use swarmlet_core::operations::loader::{self, Loader};
 use swarmlet_core::operations::remains::{LoadSizes, VolumeSize};
 use swarmlet_core::operations::running_user;
@@ -34,6 +34,9 @@ const SAVE_WITHIN: Duration = Duration::from_secs(120);
 
 /// The time for a running database to print its passwords. A damaged one must not delay its restore.
 const PASSWORDS_WITHIN: Duration = Duration::from_secs(15);
+
+/// How long a restore waits for the passwords of a database that starts.
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Enough for the hashes of 10,000 accounts.
 const MAX_PASSWORDS_BYTES: u64 = 4 << 20;
@@ -149,47 +152,54 @@ impl Volumes {
     pub(super) async fn keep_passwords(
         &self,
         loading: &mut Loading,
-        name: &str,
+        found: &v1::VolumeReply,
         opened: &mut Opened,
     ) {
         let Some(script) = Dump::passwords_script(&loading.command) else {
             return;
         };
-        let ask = async {
-            let state = self.raft.state();
-            let task = running_user(&state, name)?;
-            let mut node = self.connect(&planned(task.node.as_ref())?).await?;
-            node.send(recorded(
-                &state,
-                name,
-                Kind::Dump(program(task, name, script)),
-            ))
-            .await?;
-            let line = node.link.input.read_with(|body| {
-                let mut line = Vec::new();
-                body.take(MAX_PASSWORDS_BYTES)
-                    .read_to_end(&mut line)
-                    .map(|_| line)
-            });
-            line.await.map_err(failed)
-        };
-        let is_one_line = |line: &[u8]| {
-            line.iter()
-                .position(|byte| *byte == b'\n')
-                .map(|end| end + 1)
-                == Some(line.len())
-        };
-        match timeout(PASSWORDS_WITHIN, ask).await {
-            Ok(Ok(line)) if is_one_line(&line) => {
+        let began = Instant::now();
+        loop {
+            let asked = self.ask_passwords(&loading.volume, script);
+            if let Ok(Some(line)) = timeout(PASSWORDS_WITHIN, asked).await {
                 let dump = std::mem::replace(&mut opened.content, Box::new(std::io::empty()));
                 opened.content = Box::new(Cursor::new(line).chain(dump));
                 loading.has_passwords = true;
+                return;
             }
-            _ => self.note(format!(
-                "no running task of {} has told its passwords",
-                loading.service
-            )),
+            // After a restore that has failed, the database is just starting again.
+            let (state, now) = (self.raft.state(), self.raft.now());
+            let is_starting = |task: &Task| {
+                task.service_name == loading.service
+                    && task.is_member()
+                    && task.restart.failures == 0
+                    && now.since(task.status.at) < STARTS_WITHIN
+            };
+            if found.files == 0
+                || began.elapsed() > STARTS_WITHIN
+                || !state.tasks().any(is_starting)
+            {
+                return;
+            }
+            sleep(POLL * 4).await;
         }
+    }
+
+    async fn ask_passwords(&self, name: &str, script: &str) -> Option<Vec<u8>> {
+        let state = self.raft.state();
+        let task = running_user(&state, name).ok()?;
+        let mut node = self.connect(task.node.as_ref()?).await.ok()?;
+        let request = recorded(&state, name, Kind::Dump(program(task, name, script)));
+        node.send(request).await.ok()?;
+        let line = node.link.input.read_with(|body| {
+            let mut line = Vec::new();
+            body.take(MAX_PASSWORDS_BYTES)
+                .read_to_end(&mut line)
+                .map(|_| line)
+        });
+        let line = line.await.ok()?;
+        let end = line.iter().position(|byte| *byte == b'\n')?;
+        (end + 1 == line.len()).then_some(line)
     }
 
     /// Turns the dump that the node has received into the staged data of the operation.
@@ -242,6 +252,12 @@ impl Volumes {
         let collect = staged(operation, &operation.volumes[0], Kind::Collect(NOTHING));
         let mut files = node.ask(collect).await?;
         files.warnings = warnings;
+        if sizes.is_pair && !loading.has_passwords && operation.kind != OperationKind::Verify {
+            files.warnings.push(format!(
+                "the database of service {service} did not answer, so accounts got the passwords of the dump: \
+                 set those again that have changed since"
+            ));
+        }
         sizes.left = volume_size(&files);
         match sizes.shortfall(size) {
             Some(reason) if !loading.allows_empty => Err(failed(format_args!(

@@ -215,7 +215,7 @@ impl Volumes {
         let is_outdated = last.is_some_and(|it| opened.is_older_than(it.at));
         let work = async {
             if let Some(loading) = &mut loading {
-                self.keep_passwords(loading, name, &mut opened).await;
+                self.keep_passwords(loading, found, &mut opened).await;
             }
             let mut staged = self
                 .stage(operation, opened, &mut node, inner_paths)

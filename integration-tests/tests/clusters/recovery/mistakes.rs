@@ -219,15 +219,19 @@ fn the_dump_has_a_broken_view_and_an_old_password(shop: &Shop) -> Result<()> {
     sql(
         shop,
         "CREATE FUNCTION total() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM orders';
-         CREATE MATERIALIZED VIEW good AS SELECT total();
+         CREATE MATERIALIZED VIEW good AS SELECT total(); CREATE USER report PASSWORD 'old';
          CREATE TABLE d AS SELECT 1 AS a; CREATE MATERIALIZED VIEW broken AS SELECT 1 / a FROM d; UPDATE d SET a = 0",
     )?;
     shop.ok("swarmlet volume backup shop_data dump.backup --dump postgres")?;
-    sql(shop, "ALTER USER app PASSWORD 'changed'")?;
+    sql(
+        shop,
+        "ALTER USER app PASSWORD 'changed'; ALTER USER report PASSWORD 'new'",
+    )?;
     shop.ok(&format!("echo changed >password; {DEPLOY}"))?;
     sql(shop, "DROP TABLE orders CASCADE")?;
     let error = shop.refused(&format!("{RESTORE} dump.backup"), "public.broken")?;
     follow(shop, &error, "--skip-failed")?;
+    shop.ok("swarmlet exec -e PGPASSWORD=new shop_db psql -h db -U report shop -c ''")?;
     sql(shop, "SELECT * FROM good; DROP MATERIALIZED VIEW broken").map(drop)
 }
 
