@@ -30,9 +30,9 @@ pub(super) struct LastLines {
 struct Line {
     at_ns: u64,
     stream: LogStream,
-    /// Its beginning, without the line feed.
+    /// The beginning of the line, without the line feed.
     text: Vec<u8>,
-    /// Its original length, without the line feed.
+    /// The length before it was shortened, without the line feed.
     length: usize,
     has_line_feed: bool,
 }

@@ -38,7 +38,7 @@ pub(crate) const PER_SLOT: &str = ".{{.Task.Slot}}";
 /// What a cluster already has. The default is an empty cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Deployed {
-    /// Its services. Those of other stacks count only for guards.
+    /// The running services. Those of other stacks count only for guards.
     pub services: Vec<ServiceSpec>,
     /// The names of its volumes.
     pub volumes: BTreeSet<String>,

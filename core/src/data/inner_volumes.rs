@@ -43,11 +43,11 @@ pub enum Keeping {
 /// A `VOLUME` below a mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InnerVolume<'a> {
-    /// Its path in the container.
+    /// The absolute path that the image declares.
     pub path: &'a str,
     /// The nearest mount above it.
     pub outer: &'a Mount,
-    /// Its path within that mount.
+    /// The rest of the path, relative to `outer`.
     pub below: &'a str,
     /// Where its data is.
     pub keeping: Keeping,
