@@ -200,6 +200,7 @@ load() {
         sql --force --unbuffered 2>&1 || :
     } | {
         follow "$expected"
+        # shellcheck disable=SC2154 # `follow` in the prelude sets `grants`.
         while IFS= read -r statement; do [ -z "$statement" ] || grant_stale; done <<GRANTS
 $grants
 GRANTS
