@@ -132,7 +132,8 @@ fn the_data_of_tasks_of_the_last_release_is_carried_over() {
         done
         create pair --replicas 2 --constraint node.labels.home==1 --mount source=pair,target=/data $store
         create direct --constraint node.labels.home==1 --mount source=direct,target=/data $store
-        s service update -q --mount-add source=own,target=/data/db --image $later direct; s service update -q --mount-rm /data/db direct
+        s service update -q --mount-add source=own,target=/data/db --mount-add source=deep,target=/data/db/deep --image $later direct
+        s service update -q --mount-rm /data/db --mount-rm /data/db/deep direct
         add direct later
         add pair.1 one; add pair.2 two; s node update --label-add home=1 host1
         advice='upgrade swarmlet on host2'
