@@ -332,6 +332,12 @@ impl Cluster {
         let pid = self.pid(node, "daemon.pid");
         self.kill(pid);
         wait_until("the daemon is gone", || {
+            // A worker has no such port, and its last thread holds the lock of the data directory.
+            if std::fs::read_dir(format!("/proc/{pid}/task"))
+                .is_ok_and(|threads| threads.count() > 1)
+            {
+                return Err("it still has threads".to_owned());
+            }
             match TcpStream::connect(self.address(node)) {
                 Ok(_) => Err("it still listens".to_owned()),
                 Err(_) => Ok(()),

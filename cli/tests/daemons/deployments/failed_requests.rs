@@ -26,7 +26,10 @@ fn an_update_whose_requests_fail_is_paused_and_an_outage() {
     wait_until("the pause", || {
         shows("GET /status?code=503", "update-paused")
     });
-    cluster.prints("service ls", "most requests get 5xx");
+    assert_has(
+        &cluster.ok(0, &["service", "ls"]).stderr,
+        &["most requests get 5xx"],
+    );
     let doctor = cluster.run(0, &["doctor", "--format", "json"]).stdout;
     let outage = doctor.lines().find(|line| line.contains("\"Outage\":true"));
     assert_has(outage.unwrap(), &["web: failing", "\"Level\":\"warning\""]);

@@ -30,6 +30,8 @@ const NOT_RECORDED: &[&str] = &[
     // These need managers of two versions.
     "RaiseSchema",
     "RetireFile",
+    // No release has it yet.
+    "NoteFailedRequests",
     // These need EC2.
     "ScaleHosts",
     "SetInstance",
