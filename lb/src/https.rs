@@ -21,8 +21,8 @@
 //! - Each request is reported exactly once, when it ends (`exchange.rs`).
 //! - The balancer writes the framing, `Host` and `X-Forwarded-*` of each request itself. Bytes pass unparsed only after
 //!   an upgrade that both sides agreed to, and never for an upgrade to HTTP/2.
-//! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, it serves
-//!   one client.
+//! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, or after
+//!   an NTLM or Negotiate login (`login.rs`), it serves one client.
 //! - A request that cannot be repeated is never sent twice. It reuses a connection only if the endpoint was seen to keep
 //!   connections open (`port/persistence.rs`).
 //! - An incomplete body ends with a reset of the connection or stream, in both directions; a gRPC call with `UNAVAILABLE`.
@@ -54,6 +54,7 @@ mod grpc;
 mod handshake;
 mod headers;
 mod location;
+mod login;
 mod names;
 mod pool;
 mod refusal;

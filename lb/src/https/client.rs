@@ -5,7 +5,7 @@ use std::{
     os::fd::OwnedFd,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
@@ -43,6 +43,8 @@ pub(super) struct Client {
     pub(super) is_tls: bool,
     /// Resets the connection because of the bytes that it holds.
     pub(super) shed: Notify,
+    /// Whether it has ever owned a connection to an endpoint: see `login.rs`.
+    pub(super) has_login: AtomicBool,
     held: AtomicUsize,
     entry: Option<Mutex<Entry>>,
     _permit: Permit,
@@ -85,6 +87,7 @@ pub(super) fn spawn(
         gate,
         is_tls: front.is_tls,
         shed: Notify::new(),
+        has_login: AtomicBool::new(false),
         held: AtomicUsize::new(0),
         entry: entry.map(Mutex::new),
         _permit: permit,
@@ -102,6 +105,11 @@ pub(super) fn spawn(
 }
 
 impl Client {
+    /// Unique among the clients that exist.
+    pub(super) fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
     /// Changes the entry of the access log, if there is one.
     pub(super) fn log(&self, note: impl FnOnce(&mut Entry)) {
         if let Some(entry) = &self.entry {

@@ -20,6 +20,7 @@ use super::{
     grpc,
     headers::{self, Origin},
     location, lock,
+    login::Claim,
     refusal::Refusal,
     session::{Session, Upgrade},
     spelling,
@@ -83,6 +84,7 @@ async fn forward(
         Admission::Redirect(location) => return redirect(location),
     };
 
+    let claim = Claim::of(&head.headers, route.trusts(session.addresses.source.ip()));
     let is_grpc = grpc::is_call(&head);
     let body = prepare(session, &route, &host, (&mut head, body, entry), exchange)?;
     if is_grpc {
@@ -94,7 +96,8 @@ async fn forward(
     if is_websocket {
         spelling::for_websocket(&mut head.extensions);
     }
-    let (response, link) = send(session, &route, Request::from_parts(head, body), exchange).await?;
+    let request = Request::from_parts(head, body);
+    let (response, link) = send(session, &route, request, claim, exchange).await?;
     exchange.note_answer(response.status());
 
     let (mut head, body) = response.into_parts();

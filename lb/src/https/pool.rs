@@ -12,7 +12,13 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{lock, sender::Sender, wire::Wire, worker::Worker};
+use super::{
+    lock,
+    login::{Logins, Owner},
+    sender::Sender,
+    wire::Wire,
+    worker::Worker,
+};
 use crate::{clock::now_ms, port::Endpoint, room::Permit, select::EndpointKey, shared::Shared};
 
 /// An endpoint, a version of HTTP and a PROXY header. A connection that began with a header serves
@@ -25,8 +31,10 @@ pub(super) struct Link {
     pub(super) wire: Wire,
     /// It was opened because the endpoint may not keep connections open. One such connection is kept to find that out.
     pub(super) is_trial: bool,
-    endpoint: Arc<Endpoint>,
-    key: Key,
+    /// Present after a login.
+    pub(super) owner: Option<Owner>,
+    pub(super) endpoint: Arc<Endpoint>,
+    pub(super) key: Key,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -38,6 +46,7 @@ pub(super) struct Pool {
     /// than hashing them.
     idle: Mutex<BTreeMap<Key, Vec<Idle>>>,
     filled: Notify,
+    pub(super) logins: Logins,
 }
 
 struct Idle {
@@ -58,6 +67,7 @@ impl Link {
             sender,
             wire,
             is_trial: false,
+            owner: None,
             endpoint,
             key,
             _task: task,
@@ -94,6 +104,7 @@ impl Pool {
             parting,
             idle: Mutex::default(),
             filled: Notify::new(),
+            logins: Logins::default(),
         }
     }
 
@@ -107,6 +118,13 @@ impl Pool {
 
     /// Keeps or closes a connection whose response is complete.
     pub(super) fn put(&self, mut link: Link) {
+        if let Some(owner) = link.owner {
+            let admit = |link: &Link| {
+                self.is_wanted(link)
+                    .then(|| self.shared.room.take_spare())?
+            };
+            return self.logins.put(link, owner, admit);
+        }
         // The check is under the lock, so that a sweep for a new table cannot miss the link.
         let mut idle = lock(&self.idle);
         let is_surplus = std::mem::take(&mut link.is_trial)
@@ -132,6 +150,7 @@ impl Pool {
 
     /// Closes the connections that have expired or are no longer wanted.
     pub(super) fn sweep(&self) {
+        self.logins.retain(|link| self.is_wanted(link));
         lock(&self.idle).retain(|_, list| {
             list.retain(|Idle { link, since, .. }| {
                 let has_expired = since.elapsed() >= self.shared.timeouts.kept;

@@ -12,8 +12,8 @@ use hyper::{
 };
 
 use super::{
-    body::Upload, dial::Dial, exchange::Exchange, pool::Link, refusal::Refusal, session::Session,
-    target::Route, wire::Wire,
+    body::Upload, dial::Dial, exchange::Exchange, login::Claim, pool::Link, refusal::Refusal,
+    session::Session, target::Route, wire::Wire,
 };
 use crate::port::Affinity;
 
@@ -23,6 +23,7 @@ pub(super) async fn send(
     session: &Session,
     route: &Route,
     mut request: Request<Upload>,
+    claim: Claim,
     exchange: &mut Exchange,
 ) -> Result<(Response<Incoming>, Link), Refusal> {
     let worker = &session.client.worker;
@@ -33,17 +34,22 @@ pub(super) async fn send(
     dial.affinity = cookie.and_then(|cookie| cookie.read(headers));
     let is_repeatable = request.method().is_idempotent() && request.body().is_end_stream();
     let mut is_first = true;
+    let mut owned = worker
+        .pool
+        .logins
+        .take(&session.client, claim, &route.port, version);
     loop {
-        // hyper drops this future if the client leaves.
-        let lease = dial.choose(None).await?;
+        let (lease, own) = match owned.take() {
+            Some((lease, link)) => (lease, Some(link)),
+            // hyper drops this future if the client leaves.
+            None => (dial.choose(None).await?, None),
+        };
         let endpoint = lease.endpoint();
         let key = (endpoint.key, version, dial.greeting(&lease));
         // HTTP/2 announces each close.
         let is_safe =
             is_repeatable || version == Version::HTTP_2 || endpoint.persistence.is_proven();
-        let kept = (is_first && is_safe)
-            .then(|| worker.pool.take(&key))
-            .flatten();
+        let kept = own.or_else(|| (is_first && is_safe).then(|| worker.pool.take(&key))?);
         let is_kept = kept.is_some();
         let mut link = if let Some(link) = kept {
             link
@@ -78,6 +84,7 @@ pub(super) async fn send(
                 if is_kept {
                     link.note_open();
                 }
+                claim.settle(&mut link, &session.client, &response);
                 if let Some((cookie, new)) = cookie.zip(affinity)
                     && affinity != dial.affinity
                 {

@@ -32,7 +32,7 @@ pub(super) struct Worker {
     pub(super) tcp_info: Mutex<TcpInfoReader>,
     /// Notified when the memory budget is exceeded.
     pub(super) over_budget: Notify,
-    /// By their addresses in memory.
+    /// By [`Client::id`].
     clients: Mutex<HashMap<usize, Weak<Client>>>,
 }
 
@@ -68,11 +68,12 @@ impl Worker {
     }
 
     pub(super) fn add(&self, client: &Arc<Client>) {
-        lock(&self.clients).insert(Arc::as_ptr(client).addr(), Arc::downgrade(client));
+        lock(&self.clients).insert(client.id(), Arc::downgrade(client));
     }
 
     pub(super) fn remove(&self, client: &Client) {
-        lock(&self.clients).remove(&std::ptr::from_ref(client).addr());
+        lock(&self.clients).remove(&client.id());
+        self.pool.logins.close_all_of(client);
     }
 
     /// Resets the clients that hold the most bytes whenever the budget is exceeded.

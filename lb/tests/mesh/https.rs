@@ -4,6 +4,7 @@ mod endpoints;
 mod guards;
 mod handshakes;
 mod limits;
+mod logins;
 mod requests;
 mod routes;
 mod servers;
