@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use swarmlet_core::endpoints::{
-    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Split, Table,
+    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Split, Table,
 };
 use swarmlet_core::model::{
     LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, RequestTotals, TaskId,
@@ -149,39 +149,41 @@ pub(crate) fn route(
     local: IpAddr,
     own: &LocalEndpoints,
 ) -> RoutedTable {
-    let listeners = table
-        .listeners
-        .iter()
-        .map(|listener| RoutedListener {
+    let routed = |listener: &Listener| {
+        let known = listener.endpoints.iter();
+        let known = known.filter_map(|one| Some((one, address(one, node, local, own)?)));
+        let ready = known
+            .clone()
+            .filter(|(one, _)| one.state == EndpointState::Ready);
+        let weights = table
+            .zones
+            .weights(&listener.service, node, ready.map(|(one, _)| &one.node));
+        RoutedListener {
             listen: listener.listen,
             service: listener.service_name.clone(),
             policy: listener.policy,
             prefer_local: listener.prefer_local,
             expects_endpoint: listener.expects_endpoint,
             options: listener.options.clone(),
-            endpoints: listener
-                .endpoints
-                .iter()
-                .filter_map(|endpoint| {
-                    Some(RoutedEndpoint {
-                        task: endpoint.task.clone(),
-                        node: Some(&endpoint.node).filter(|other| *other != node).cloned(),
-                        address: address(endpoint, node, local, own)?,
-                        task_port: endpoint.address.port(),
-                        is_private: endpoint.is_private,
-                        weight: endpoint.weight,
-                        local: endpoint.node == *node,
-                        proxy_protocol: endpoint.proxy_protocol,
-                        draining: endpoint.state == EndpointState::Draining,
-                    })
+            endpoints: known
+                .map(|(endpoint, address)| RoutedEndpoint {
+                    task: endpoint.task.clone(),
+                    node: Some(&endpoint.node).filter(|other| *other != node).cloned(),
+                    address,
+                    task_port: endpoint.address.port(),
+                    is_private: endpoint.is_private,
+                    weight: *weights.get(&endpoint.node).unwrap_or(&endpoint.weight),
+                    local: endpoint.node == *node,
+                    proxy_protocol: endpoint.proxy_protocol,
+                    draining: endpoint.state == EndpointState::Draining,
                 })
                 .collect(),
-        })
-        .collect();
+        }
+    };
     RoutedTable {
         version: table.version.0,
         is_confirmed: false,
-        listeners,
+        listeners: table.listeners.iter().map(routed).collect(),
         https: table.https.clone(),
         splits: table.splits.clone(),
         kernel_key: table.kernel_key,

@@ -2,7 +2,7 @@ use std::net::Ipv4Addr;
 use std::sync::Mutex;
 
 use futures_util::FutureExt;
-use swarmlet_core::endpoints::{Endpoint, Listener};
+use swarmlet_core::endpoints::{Endpoint, Listener, NodeZone};
 use swarmlet_core::model::{ContainerStatus, Protocol, ServiceId, Task, TaskState, Version};
 
 use super::*;
@@ -50,6 +50,36 @@ fn addresses(table: &RoutedTable) -> Vec<String> {
     endpoints
         .map(|endpoint| endpoint.address.to_string())
         .collect()
+}
+
+#[test]
+fn the_zone_is_preferred_only_while_its_task_runs() {
+    let mut table = table(
+        9,
+        [1, 2, 3]
+            .map(|number| endpoint(number, number, EndpointState::Ready))
+            .into(),
+    );
+    table.zones.services = vec![ServiceId::from_random(1)];
+    table.zones.nodes.extend(
+        table.listeners[0]
+            .endpoints
+            .iter()
+            .map(|endpoint| NodeZone {
+                node: endpoint.node.clone(),
+                zone: endpoint.node.to_string(),
+                has_clients: true,
+            }),
+    );
+    table.zones.nodes.sort_by_key(|one| one.node.clone());
+    let weights = |own: &LocalEndpoints| {
+        let routed = route(&table, &NodeId::from_random(1), [10, 0, 0, 1].into(), own);
+        Vec::from_iter(routed.listeners[0].endpoints.iter().map(|one| one.weight))
+    };
+    let mut own = LocalEndpoints::default();
+    assert_eq!(weights(&own), [32, 32]);
+    own.serving.insert(TaskId::from_random(1), None);
+    assert_eq!(weights(&own), [94, 1, 1]);
 }
 
 #[test]

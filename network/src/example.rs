@@ -28,6 +28,7 @@ pub(crate) fn table(node: &str) -> Table {
             prefer_local: false,
             stack: String::new(),
             uses_starting: false,
+            weights: [].into(),
             ports: vec![port],
             tasks: tasks
                 .iter()

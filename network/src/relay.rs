@@ -503,7 +503,7 @@ fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {
             Some(Endpoint {
                 id: task.id.clone(),
                 address: (task.address, port).into(),
-                weight: 1,
+                weight: service.weights.get(&task.node).copied().unwrap_or(1),
                 local: task.node == node,
                 proxy_protocol: None,
                 state,

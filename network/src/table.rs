@@ -104,6 +104,9 @@ pub struct Service {
     /// Whether the relay prefers tasks of its own host.
     #[serde(default)]
     pub prefer_local: bool,
+    /// The weight of each task, by its node; 1 for other nodes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub weights: BTreeMap<String, u32>,
     /// TCP ports that are open on the service's address; [`ALL_PORTS`] stands for all. Includes
     /// ports that are kept open while no task listens, because a successor is about to.
     pub ports: Vec<u16>,

@@ -472,6 +472,8 @@ fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
         } else {
             ""
         };
-        line("Balancing:", &format!("{}{local}", spec.lb.policy()));
+        let zone = spec.lb.prefer_zone().then_some(", same zone first");
+        let (policy, zone) = (spec.lb.policy(), zone.unwrap_or_default());
+        line("Balancing:", &format!("{policy}{local}{zone}"));
     }
 }

@@ -10,6 +10,10 @@ impl ServiceSpec {
 LbPolicy::SourceHash if self.lb.prefer_local() => invalid(
                 "the policy source-hash cannot prefer local tasks, because every node sends a \
                  client to the same task: choose round-robin or least-conn".to_owned()),
+LbPolicy::SourceHash if self.lb.prefer_zone() => invalid(
+                "the policy source-hash cannot prefer a zone, because every node sends a \
+                 client to the same task: choose round-robin or least-conn, or set --lb-prefer-zone=false \
+                 (in Compose: x-lb-prefer-zone)".to_owned()),
 LbPolicy::Cookie if !self.ports.iter().any(|port| port.options.reads_http()) => invalid(
                 "the policy cookie needs a port that reads HTTP: add path=/ to a published port, as in 80:8080,path=/ \
                  (in Compose: x-path: /), or choose source-hash".to_owned()),

@@ -133,6 +133,13 @@ fn ports_must_be_servable() {
         ),
     );
     check(
+        |spec| (spec.lb.prefer_zone, spec.lb.policy) = (Some(true), Some(LbPolicy::SourceHash)),
+        Err(
+            "the policy source-hash cannot prefer a zone, because every node sends a client to the same task: \
+             choose round-robin or least-conn, or set --lb-prefer-zone=false (in Compose: x-lb-prefer-zone)",
+        ),
+    );
+    check(
         |spec| {
             spec.ports = vec![
                 port(80, 80, Protocol::Tcp, PortMode::Ingress),

@@ -92,6 +92,7 @@ impl Translator {
                     let open = open_ports(service, &tasks, before.get(&key), now);
                     let ports = open.keys().copied().collect();
                     let mut translated = translate_service(service, ports, tasks);
+                    translated.weights = weights(networks, service);
                     let later = use_starting(&mut translated, &open, now);
                     self.next_start = self.next_start.into_iter().chain(later).min();
                     self.open.insert(key, open);
@@ -209,8 +210,24 @@ fn translate_service(service: &NetworkService, ports: Vec<u16>, tasks: Vec<Task>
         prefer_local: service.prefer_local,
         ports,
         uses_starting: false,
+        weights: BTreeMap::new(),
         tasks,
     }
+}
+
+fn weights(networks: &NodeNetworks, service: &NetworkService) -> BTreeMap<String, u32> {
+    let ready = service.tasks.iter();
+    let ready = ready.filter(|task| task.state == NetworkTaskState::Ready);
+    let nodes = ready.map(|task| &task.node);
+    let tables = networks.table.iter();
+    tables
+        .flat_map(|table| {
+            table
+                .zones
+                .weights(&service.id, &networks.node, nodes.clone())
+        })
+        .map(|(node, weight)| (node.to_string(), weight))
+        .collect()
 }
 
 fn tasks(networks: &NodeNetworks, service: &NetworkService) -> Vec<Task> {
@@ -275,6 +292,7 @@ fn add_unlisted(translated: &mut Vec<Network>, networks: &NodeNetworks) {
                 prefer_local: false,
                 ports: Vec::new(),
                 uses_starting: false,
+                weights: BTreeMap::new(),
                 tasks: vec![Task {
                     id: id.to_string(),
                     node: networks.node.to_string(),

@@ -22,7 +22,13 @@ impl Rotation {
             return eligible.first().map(|member| member.key);
         }
         let len = eligible.len() as u64;
-        let first = random % len;
+        // By weight: two light endpoints would otherwise meet often, and one of them would win.
+        let weights = || eligible.iter().map(|member| u64::from(member.weight));
+        let drawn = random % weights().sum::<u64>().max(1);
+        let before = weights().scan(drawn, |left, weight| {
+            left.checked_sub(weight).map(|rest| *left = rest)
+        });
+        let first = before.count() as u64;
         // Any index except the first pick.
         let second = (first + 1 + (random >> 32) % (len - 1)) % len;
         let [a, b] = [first, second].map(|index| eligible[usize::try_from(index).unwrap_or(0)]);
@@ -163,6 +169,10 @@ mod tests {
         // Without connections, the weight decides.
         let idle = less_loaded(&[(1, 1, Ready), (2, 3, Ready)], &[0, 0]);
         assert_eq!(idle, BTreeSet::from([2]));
+        let zones = rotation(&[(1, 1, Ready), (2, 94, Ready), (3, 1, Ready)]);
+        let chosen =
+            (0..1_000).filter_map(|number| zones.choose_less_loaded(&[], mix(number), |_| 0));
+        assert!(chosen.filter(|key| key.0 != 2).count() < 30);
     }
 
     /// Balancers of several versions work side by side during an upgrade.

@@ -161,10 +161,12 @@ fn is_same(one: &Table, other: &Table) -> bool {
         networks,
         https,
         splits,
+        zones,
         kernel_key,
     } = one;
     (listeners, relays, kernel_key) == (&other.listeners, &other.relays, &other.kernel_key)
         && (networks, https, splits) == (&other.networks, &other.https, &other.splits)
+        && *zones == other.zones
 }
 
 fn replace<T: PartialEq>(told: &mut Arc<T>, now: T) -> bool {

@@ -111,6 +111,7 @@ fn table() -> Table {
         prefer_local: false,
         stack: String::new(),
         uses_starting: false,
+        weights: [].into(),
         ports: vec![PORT],
         tasks: tasks
             .iter()

@@ -195,6 +195,7 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         prefer_local: false,
         stack: String::new(),
         uses_starting: false,
+        weights: [].into(),
         ports: vec![port],
         tasks,
     };

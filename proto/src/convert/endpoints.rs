@@ -1,8 +1,8 @@
 //! Converts the routing table.
 
 use swarmlet_core::endpoints::{
-    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Passwords, Redirect,
-    ServerCertificate, Table,
+    Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, NodeZone, Passwords,
+    Redirect, ServerCertificate, Table, Zones,
 };
 use swarmlet_core::model::{NodeId, Protocol, ServiceId, TaskId};
 
@@ -22,7 +22,9 @@ record!(Https {
 });
 record!(Passwords { id, content });
 record!(ServerCertificate { names, pem });
-nested!(Passwords, ServerCertificate, Redirect);
+record!(Zones { nodes; services = service_ids });
+record!(NodeZone { zone, has_clients; node = node_id });
+nested!(Passwords, ServerCertificate, Redirect, NodeZone);
 
 impl From<&Table> for v1::EndpointTable {
     fn from(table: &Table) -> Self {
@@ -32,6 +34,7 @@ impl From<&Table> for v1::EndpointTable {
             relays: messages(&table.relays),
             networks: messages(&table.networks),
             splits: messages(&table.splits),
+            zones: (table.zones != Zones::default()).then(|| (&table.zones).into()),
             https: Some((&table.https).into()),
             kernel_key: table.kernel_key.map(|key| v1::KernelKey {
                 data: key.0.to_vec(),

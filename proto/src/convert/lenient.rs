@@ -92,6 +92,10 @@ impl LenientReader {
             listeners: listeners.filter_map(|it| self.listener(it)).collect(),
             relays: self.list("relays", message.relays),
             splits: self.list("splits", message.splits),
+            zones: message
+                .zones
+                .and_then(|zones| self.keep(required("zones", Some(zones))))
+                .unwrap_or_default(),
             networks: message
                 .networks
                 .into_iter()

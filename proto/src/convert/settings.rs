@@ -85,6 +85,7 @@ settings!(Triggers);
 record!(LbConfig {;
     policy = policy,
     prefer_local = prefer_local,
+    prefer_zone = prefer_zone,
     drain_timeout = drain_timeout_ns,
     endpoint_mode = endpoint_mode
 });
@@ -167,6 +168,11 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (2, &[900, 12, 340, 6]), // Triggers.manual
     (2, &[900, 16, 340, 6]), // Triggers.manual
     (2, &[901, 3, 5, 2, 340, 6]), // Triggers.manual
+    (4, &[4, 5, 10, 4]), // LbConfig.prefer_zone
+    (4, &[4, 8, 10, 4]), // LbConfig.prefer_zone
+    (4, &[900, 12, 10, 4]), // LbConfig.prefer_zone
+    (4, &[900, 16, 10, 4]), // LbConfig.prefer_zone
+    (4, &[901, 3, 5, 2, 10, 4]), // LbConfig.prefer_zone
     (2, &[4, 5, 380, 1]), // ReleaseConfig.strategy
     (2, &[4, 8, 380, 1]), // ReleaseConfig.strategy
     (2, &[900, 12, 380, 1]), // ReleaseConfig.strategy

@@ -511,6 +511,8 @@ pub struct LbConfig {
     pub policy: ::core::option::Option<i32>,
     #[prost(bool, optional, tag = "2")]
     pub prefer_local: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "4")]
+    pub prefer_zone: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "3")]
     pub drain_timeout_ns: ::core::option::Option<u64>,
     #[prost(enumeration = "EndpointMode", optional, tag = "400")]
@@ -3867,6 +3869,26 @@ pub struct EndpointTable {
     /// Absent from managers of version 0.1.
     #[prost(message, optional, tag = "350")]
     pub kernel_key: ::core::option::Option<KernelKey>,
+    /// Absent unless a service prefers zones.
+    #[prost(message, optional, tag = "30")]
+    pub zones: ::core::option::Option<Zones>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Zones {
+    #[prost(string, repeated, tag = "1")]
+    pub service_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Sorted by node.
+    #[prost(message, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeZone>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeZone {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub has_clients: bool,
 }
 /// Signs the connections of the kernel path. A separate message, so that debug output can omit it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -10,7 +10,7 @@ pub(super) static MESSAGES: &[&[(u32, Rule)]] = &[
     &[(1, Shown), (2, Shown)], // ReplicatedJob
     &[], // GlobalJob
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown)], // Triggers
-    &[(1, Shown), (2, Shown), (3, Shown), (400, Shown)], // LbConfig
+    &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (400, Shown)], // LbConfig
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (6, Shown), (7, Shown), (8, Shown), (9, Shown)], // UpdateConfig
     &[(1, Shown), (2, Shown), (3, Shown), (4, Shown), (5, Shown), (7, Shown)], // ReleaseConfig
     &[(1, Shown), (2, Shown), (3, Shown)], // Autoscale

@@ -149,6 +149,7 @@ services:
     x-aws-role: arn:aws:iam::123456789012:role/web
     x-lb-policy: least-conn
     x-lb-prefer-local: true
+    x-lb-prefer-zone: true
     x-drain-timeout: 7s
     x-update-canary: 25%
     x-update-bake: 8m

@@ -271,6 +271,12 @@ settings! {
             help: "Prefer tasks on the node that accepts the connection, unless they have clearly more connections \
                    than the other tasks",
         }
+        #[serde(rename = "LBPreferZone")]
+        4 => prefer_zone: bool = (false) {
+            flag: "lb-prefer-zone", schema: 4,
+            help: "Prefer tasks in the zone of the node that accepts the connection, as far as all tasks still get an \
+                   even share",
+        }
         #[serde(serialize_with = "nanoseconds")]
         3 => drain_timeout: Duration = (DRAIN_TIMEOUT) {
             flag: "drain-timeout",

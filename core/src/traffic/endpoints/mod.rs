@@ -22,6 +22,7 @@ mod identity;
 mod served;
 mod split;
 mod successor;
+mod zones;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -37,8 +38,9 @@ pub use https::{Https, Passwords, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
 pub use served::{Served, served};
 pub use split::Split;
+pub use zones::{NodeZone, Zones};
 
-/// The weight of every endpoint for now: all tasks of a service are equal.
+/// All tasks of a service are equal, until a node applies [`Zones::weights`].
 const WEIGHT: u32 = 1;
 
 /// All published ports of the cluster with their endpoints.
@@ -56,6 +58,8 @@ pub struct Table {
     pub https: Https,
     /// The services whose traffic is divided between two versions.
     pub splits: Vec<Split>,
+    /// What nodes need to prefer the tasks of their own zone.
+    pub zones: Zones,
     /// The manager adds it to the derived table. `None` from managers of version 0.1.
     pub kernel_key: Option<KernelKey>,
 }
@@ -149,13 +153,15 @@ pub fn derive(state: &State) -> Table {
         .collect();
     listeners.sort_by(|one, other| (one.listen, &one.service).cmp(&(other.listen, &other.service)));
     https::share_proxies(&mut listeners);
+    let splits = split::derive(state);
     Table {
         version: state.version(),
         https: https::derive(state, &listeners),
         listeners,
         relays: containers::relays(state),
         networks: containers::networks(state),
-        splits: split::derive(state),
+        zones: zones::derive(state, &splits),
+        splits,
         kernel_key: None,
     }
 }

@@ -73,6 +73,7 @@ fn network(words: &str) -> table::Network {
             prefer_local: false,
             ports: vec![8080],
             uses_starting: false,
+            weights: [].into(),
             tasks: tasks(words).collect(),
         }],
     }

@@ -71,6 +71,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         version: Version(7),
         listeners: Vec::new(),
         splits: Vec::new(),
+        zones: endpoints::Zones::default(),
         kernel_key: None,
         relays: vec![relay(1, "10.0.0.1:2374"), relay(2, "10.0.0.2:2374")],
         networks: vec![NetworkTable {

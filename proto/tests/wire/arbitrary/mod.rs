@@ -529,10 +529,12 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         network_tables(),
         https::table(),
         release::splits(),
+        zones(),
         option::of(any::<[u8; 16]>().prop_map(KernelKey)),
     )
         .prop_map(
-            |(version, listeners, relays, networks, https, splits, kernel_key)| Table {
+            |(version, listeners, relays, networks, https, splits, zones, kernel_key)| Table {
+                zones,
                 kernel_key,
                 splits,
                 https,

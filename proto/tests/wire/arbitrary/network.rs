@@ -3,7 +3,8 @@
 use std::net::Ipv4Addr;
 
 use swarmlet_core::endpoints::{
-    NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay, TaskIdentity,
+    NetworkService, NetworkTable, NetworkTask, NetworkTaskState, NodeZone, Relay, TaskIdentity,
+    Zones,
 };
 
 use swarmlet_core::model::Forward;
@@ -86,6 +87,17 @@ pub(super) fn task_networks() -> impl Strategy<Value = Vec<TaskNetwork>> {
 pub(super) fn relays() -> impl Strategy<Value = Vec<Relay>> {
     let relay = (node_id(), socket()).prop_map(|(node, address)| Relay { node, address });
     vec(relay, 0..3)
+}
+
+pub(super) fn zones() -> impl Strategy<Value = Zones> {
+    let node = (node_id(), text(), any::<bool>());
+    let node = node.prop_map(|(node, zone, has_clients)| NodeZone {
+        node,
+        zone,
+        has_clients,
+    });
+    (vec(service_id(), 0..2), vec(node, 0..3))
+        .prop_map(|(services, nodes)| Zones { services, nodes })
 }
 
 pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
