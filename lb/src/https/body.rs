@@ -10,7 +10,10 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use super::{backlog::Entry, client::Client, exchange::Exchange, grpc, pool::Link, session::Turn};
+use super::{
+    backlog::Entry, client::Client, exchange::Exchange, grpc, pool::Link, seldom::muted,
+    sender::Sender, session::Turn,
+};
 
 type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 
@@ -105,7 +108,14 @@ impl Body for Download {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         let this = self.get_mut();
-        let mut frame = ready!(poll_held(&mut this.body, &this.client, cx));
+        // hyper wakes the connection for the next part of the body, even if it has read the last one and is idle.
+        let sender = this.held.as_ref().map(|(link, _)| &link.sender);
+        let is_idle = matches!(sender, Some(Sender::Http1(sender)) if sender.is_ready());
+        let mut frame = ready!(muted(is_idle, || poll_held(
+            &mut this.body,
+            &this.client,
+            cx
+        )));
         if this.awaits_status && !this.is_complete && !matches!(frame, Some(Ok(_))) {
             this.held = None;
             frame = Some(Ok(Frame::trailers(grpc::unavailable())));

@@ -9,11 +9,12 @@ use std::{
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::wire::Stream;
+use super::{seldom::PollFilter, wire::Stream};
 use crate::route::Escaper;
 
 pub(super) struct Escaped {
     stream: Stream,
+    reads: PollFilter,
     escaper: Escaper,
     /// A replacement, which is longer than the bytes that were read.
     unread: Bytes,
@@ -23,6 +24,7 @@ impl Escaped {
     pub(super) fn new(stream: Stream) -> Self {
         Self {
             stream,
+            reads: PollFilter::default(),
             escaper: Escaper::default(),
             unread: Bytes::new(),
         }
@@ -38,7 +40,8 @@ impl AsyncRead for Escaped {
         let this = self.get_mut();
         if this.unread.is_empty() {
             let before = buffer.filled().len();
-            ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
+            let stream = Pin::new(&mut this.stream);
+            ready!(this.reads.poll(cx, |cx| stream.poll_read(cx, buffer)))?;
             let Some(replacement) = this.escaper.escape(&buffer.filled()[before..]) else {
                 return Poll::Ready(Ok(()));
             };

@@ -56,7 +56,7 @@ impl Sender {
                 .max_buf_size(BUFFER_LEN)
                 .handshake(stream)
                 .await?;
-            let task = watch(connection.with_upgrades(), wire.clone(), worker);
+            let task = watch(seldom(connection.with_upgrades()), wire.clone(), worker);
             return Ok((Self::Http1(sender), task));
         }
         let scope = CancellationToken::new();
