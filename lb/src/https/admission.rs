@@ -14,7 +14,7 @@ use hyper::{
 
 use super::{
     Front, forwarded,
-    headers::elements,
+    headers::{self, elements},
     refusal::Refusal,
     session::Session,
     target::{Route, Target},
@@ -61,7 +61,7 @@ pub(super) fn admit(
     };
     let path = resolve(arrival.head.uri.path());
     let secure;
-    let route = match front.target(host.host(), &path)? {
+    let route = match front.target(headers::name(host), &path)? {
         Target::Http(route) => route,
         Target::Raw(_) => return Err(Refusal::Misdirected),
         Target::Redirect(port) => {

@@ -20,8 +20,8 @@ type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 /// The body of a request.
 pub(super) enum Upload {
     Empty,
-    /// The entry is present in HTTP/2.
-    Streamed(Incoming, Option<Entry>, Arc<Client>),
+    /// The entry is present in HTTP/2. Boxed, because hyper moves a request a dozen times.
+    Streamed(Box<(Incoming, Option<Entry>, Arc<Client>)>),
 }
 
 /// The body of an endpoint's response. It owns the connection to the endpoint, and returns it to
@@ -43,9 +43,10 @@ impl Body for Upload {
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let Self::Streamed(body, entry, client) = self.get_mut() else {
+        let Self::Streamed(streamed) = self.get_mut() else {
             return Poll::Ready(None);
         };
+        let (body, entry, client) = &mut **streamed;
         let polled = poll_held(body, client, cx);
         if let Some(entry) = entry {
             entry.note_taken(match &polled {

@@ -1,6 +1,6 @@
 //! Answers one HTTP request.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
 use http_body_util::{Either, Full};
@@ -32,11 +32,12 @@ use crate::pages::Answer;
 /// The response of the balancer itself, or of an endpoint. hyper moves it many times, so the large body is boxed.
 pub(super) type Reply = Response<Either<Full<Bytes>, Box<Download>>>;
 
+/// The request is boxed, because each nested future would have its own room for it, and hyper copies the whole future.
 pub(super) async fn answer(
     session: Arc<Session>,
-    request: Request<Incoming>,
+    request: Box<Request<Incoming>>,
     entry: Option<Entry>,
-) -> Reply {
+) -> Result<Reply, Infallible> {
     let is_http1 = request.version() < Version::HTTP_2;
     let mut is_last = false;
     let mut exchange = Exchange::begin(&session, &request);
@@ -61,19 +62,19 @@ pub(super) async fn answer(
         Either::Right(download) => download.account_in(exchange),
         Either::Left(_) => exchange.end_wait(),
     }
-    reply
+    Ok(reply)
 }
 
 async fn forward(
     session: &Arc<Session>,
-    request: Request<Incoming>,
+    request: Box<Request<Incoming>>,
     entry: Option<Entry>,
     exchange: &mut Exchange,
 ) -> Result<Reply, Refusal> {
     let turn = session.turn().await;
     let (mut head, body) = request.into_parts();
     let host = headers::take_host(&mut head)?;
-    exchange.note_host(host.host());
+    exchange.note_host(headers::name(&host));
     let found = |route: &Route| {
         exchange.note_route(&route.port);
         let client = &session.client;
@@ -96,7 +97,7 @@ async fn forward(
     if is_websocket {
         spelling::for_websocket(&mut head.extensions);
     }
-    let request = Request::from_parts(head, body);
+    let request = Box::new(Request::from_parts(head, body));
     let (response, link) = send(session, &route, request, claim, exchange).await?;
     exchange.note_answer(response.status());
 
@@ -145,7 +146,7 @@ fn prepare(
         let client = Arc::clone(&session.client);
         (
             body.size_hint().exact(),
-            Upload::Streamed(body, entry, client),
+            Upload::Streamed(Box::new((body, entry, client))),
         )
     };
     let origin = Origin {

@@ -1,14 +1,12 @@
 //! The HTTP side of a client's connection: its requests in progress, and when it ends.
 
 use std::{
-    convert::Infallible,
     future::poll_fn,
     pin::{Pin, pin},
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use futures_util::FutureExt;
 use hyper::{
     Request,
     body::{Body, Incoming},
@@ -103,7 +101,7 @@ pub(super) async fn serve(
         let entry = backlog
             .filter(|_| !request.body().is_end_stream())
             .map(Backlog::enter);
-        forward::answer(Arc::clone(&session), request, entry).map(Ok::<_, Infallible>)
+        forward::answer(Arc::clone(&session), Box::new(request), entry)
     };
     let end = if protocol == Protocol::Http2 {
         // Each request becomes a task, on the way to which its large future would be copied many times.

@@ -22,7 +22,7 @@ use crate::port::Affinity;
 pub(super) async fn send(
     session: &Session,
     route: &Route,
-    mut request: Request<Upload>,
+    mut request: Box<Request<Upload>>,
     claim: Claim,
     exchange: &mut Exchange,
 ) -> Result<(Response<Incoming>, Link), Refusal> {
@@ -76,8 +76,8 @@ pub(super) async fn send(
         link.wire.lend(lease, &session.client);
         let copy = (is_kept && is_repeatable).then(|| without_body(&request));
         let sent = match route.settings.response_timeout_ms {
-            None => link.sender.send(request).await,
-            Some(ms) => Box::pin(in_time(link.sender.send(request), &link.wire, ms)).await?,
+            None => link.sender.send(*request).await,
+            Some(ms) => Box::pin(in_time(link.sender.send(*request), &link.wire, ms)).await?,
         };
         let mut error = match sent {
             Ok(mut response) => {
@@ -99,7 +99,7 @@ pub(super) async fn send(
         if was_closed && !error.error().is_user() {
             link.note_closed();
         }
-        let unsent = error.take_message().filter(|_| is_kept);
+        let unsent = error.take_message().filter(|_| is_kept).map(Box::new);
         let again = unsent.or(copy.filter(|_| was_closed));
         request = again.ok_or_else(|| error.into_error())?;
         exchange.note_unsent();
@@ -120,8 +120,8 @@ async fn in_time<T>(
     }
 }
 
-fn without_body(request: &Request<Upload>) -> Request<Upload> {
-    let mut copy = Request::new(Upload::Empty);
+fn without_body(request: &Request<Upload>) -> Box<Request<Upload>> {
+    let mut copy = Box::new(Request::new(Upload::Empty));
     copy.method_mut().clone_from(request.method());
     copy.uri_mut().clone_from(request.uri());
     copy.headers_mut().clone_from(request.headers());

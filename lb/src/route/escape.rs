@@ -5,6 +5,8 @@
 //! lines, this module follows the framing of HTTP/1.1. It decides nothing else: hyper parses the
 //! result, so a mistake here cannot give a request two meanings.
 
+use std::io::BufRead;
+
 /// The start of each line is kept, up to this length. It is enough for the framing headers.
 const KEPT: usize = 128;
 
@@ -45,6 +47,8 @@ impl Escaper {
                 State::Body(left) => self.skip(rest, left, State::Body, State::Method),
                 State::Chunk(left) => self.skip(rest, left, State::Chunk, State::ChunkSize),
                 State::Header | State::ChunkSize | State::Trailer => self.take_line(rest),
+                // The usual bytes of a request line are above all that `take_request_line` looks for.
+                _ if rest[0] > b'`' => rest.iter().take_while(|byte| **byte > b'`').count(),
                 State::Method | State::Path | State::Query => {
                     if let Some(escaped) = self.take_request_line(rest[0]) {
                         output.extend_from_slice(&input[copied..at]);
@@ -85,11 +89,11 @@ impl Escaper {
 
     /// Takes the bytes up to the end of a line. Returns their number.
     fn take_line(&mut self, rest: &[u8]) -> usize {
-        let end = rest.iter().position(|byte| *byte == b'\n');
-        let len = end.map_or(rest.len(), |end| end + 1);
+        // This searches a word at a time, and cannot fail for a slice.
+        let len = { rest }.skip_until(b'\n').unwrap_or(rest.len());
         let room = KEPT - self.line.len();
         self.line.extend_from_slice(&rest[..len.min(room)]);
-        if end.is_some() {
+        if rest[..len].ends_with(b"\n") {
             self.end_line();
             self.line.clear();
         }
