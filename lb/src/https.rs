@@ -6,7 +6,7 @@
 //! ```text
 //! client --> handshake --+--> session --> forward --> admission, upstream --> pool, dial     each HTTP request
 //!                        |       | upgrade
-//!                        +--> tunnel                                    raw
+//!                        +--> tunnel                                    raw, passthrough
 //! ```
 //!
 //! After an optional PROXY header, the server name selects the certificate. The host and the path of each request
@@ -21,6 +21,7 @@
 //! - Each request is reported exactly once, when it ends (`exchange.rs`).
 //! - The balancer writes the framing, `Host` and `X-Forwarded-*` of each request itself. Bytes pass unparsed only after
 //!   an upgrade that both sides agreed to, and never for an upgrade to HTTP/2.
+//! - With passthrough, the endpoint gets every byte of the client's handshake, and no request of another connection.
 //! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, or after
 //!   an NTLM or Negotiate login (`login.rs`), it serves one client.
 //! - A request that cannot be repeated is never sent twice. It reuses a connection only if the endpoint was seen to keep

@@ -7,7 +7,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::{
-    HeaderMap, Method,
+    HeaderMap, Method, Version,
     header::{ACCEPT, AUTHORIZATION},
     http::{request, uri::Authority},
 };
@@ -63,7 +63,7 @@ pub(super) fn admit(
     let secure;
     let route = match front.target(headers::name(host), &path)? {
         Target::Http(route) => route,
-        Target::Raw(_) => return Err(Refusal::Misdirected),
+        Target::Raw(_) | Target::Passthrough(_) => return Err(Refusal::Misdirected),
         Target::Redirect(port) => {
             secure = session.client.gate.secure_front();
             let served = secure
@@ -81,6 +81,10 @@ pub(super) fn admit(
         }
     };
     found(route);
+    // The connection is for another name or older than the option, or has begun without asking.
+    if route.settings.http1_only && arrival.head.version == Version::HTTP_2 {
+        return Err(Refusal::Http2);
+    }
     let rewritten = route.rewrite(&arrival.head.uri, &path)?;
     if front.has_name_rules
         && let Some(redirect) = arrival.apply_name_rules(front, route)?

@@ -73,6 +73,7 @@ async fn forward(
 ) -> Result<Reply, Refusal> {
     let turn = session.turn().await;
     let (mut head, body) = request.into_parts();
+    let lacks_host = headers::supply_host(&mut head, session.addresses.destination);
     let host = headers::take_host(&mut head)?;
     exchange.note_host(headers::name(&host));
     let found = |route: &Route| {
@@ -80,9 +81,13 @@ async fn forward(
         let client = &session.client;
         client.log(|entry| entry.note_port(Arc::clone(&route.port)));
     };
-    let route = match admit(session, &host, &mut head, found)? {
-        Admission::Forward(route) => route,
-        Admission::Redirect(location) => return redirect(location),
+    let route = match admit(session, &host, &mut head, found) {
+        Ok(Admission::Forward(route)) => route,
+        Ok(Admission::Redirect(location)) => return redirect(location),
+        Err(Refusal::NoRoute | Refusal::NoRedirect | Refusal::Misdirected) if lacks_host => {
+            return Err(Refusal::Host);
+        }
+        Err(refusal) => return Err(refusal),
     };
 
     let claim = Claim::of(&head.headers, route.trusts(session.addresses.source.ip()));
@@ -154,6 +159,7 @@ fn prepare(
         client: &session.forwarded_for,
         is_tls: session.client.is_tls,
         is_trusted: route.trusts(session.addresses.source.ip()),
+        trust_headers: &route.settings.trust_headers,
         prefix: route.stripped.as_ref(),
     };
     headers::to_endpoint(head, &origin, length)?;

@@ -2,21 +2,22 @@
 //! protocol. Without TLS, the client's first bytes decide the protocol.
 
 use std::{
+    convert::identity,
     io,
     sync::{Arc, LazyLock},
     time::Duration,
 };
 
 use rustls::{
-    ServerConfig,
+    CipherSuite, ServerConfig,
     crypto::ring::{Ticketer, default_provider},
-    server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCertUsingSni},
+    server::{Accepted, Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCertUsingSni},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
 };
-use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::StartHandshake;
 
 use super::{
     Front,
@@ -30,8 +31,12 @@ const ACME: &[u8] = b"acme-tls/1";
 const HTTP2: &[u8] = b"h2";
 /// Some gRPC clients offer this before `h2`, and speak HTTP/2 with either.
 const GRPC_EXPERIMENT: &[u8] = b"grpc-exp";
+const HTTP1: &[u8] = b"http/1.1";
 /// In the order of preference.
-const HTTP: [&[u8]; 3] = [HTTP2, b"http/1.1", b"http/1.0"];
+const HTTP: [&[u8]; 3] = [HTTP2, HTTP1, b"http/1.0"];
+/// The first cipher suites of GnuTLS. With it, libcurl 7.88 damages or aborts an upload in HTTP/2 when its socket is full,
+/// which breaks `git push` on Debian 12. A smaller window makes that rarer, but slows down all other uploads.
+const GNUTLS: [u16; 6] = [0x1302, 0x1303, 0x1301, 0x1304, 0xc02c, 0xcca9];
 /// A record with the fatal alert `unrecognized_name` (RFC 6066). rustls would send
 /// `access_denied`, which misleads users.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
@@ -70,23 +75,57 @@ pub(super) enum Protocol {
     Challenge,
 }
 
-/// Completes the handshake. Sets `port` to the client's listener as soon as it is known.
+/// Completes the handshake, or leaves it to the endpoint. Sets `port` to the client's listener as soon as it is known.
 pub(super) async fn accept(
     mut wire: Wire,
     front: &Front,
     port: &mut Arc<Port>,
 ) -> io::Result<(Stream, Protocol)> {
-    let begun = LazyConfigAcceptor::new(Acceptor::default(), wire.clone()).await?;
-    let hello = begun.client_hello();
-    let Some((config, protocol)) = choose(&hello, front, port) else {
+    let mut bytes = Vec::with_capacity(FIRST_READ);
+    let (accepted, parsed_len) = read_hello(&mut wire, &mut bytes).await?;
+    let hello = accepted.client_hello();
+    let name = hello.server_name().or(front.default_name.as_deref());
+    let target = name.and_then(|name| front.routes.first_of(name));
+    if let Some(named) = target.and_then(Target::port) {
+        port.clone_from(named);
+    }
+    // This includes the challenges of an authority, which are for the endpoint's certificate.
+    if matches!(target, Some(Target::Passthrough(_))) {
+        wire.put_back(&bytes);
+        return Ok((Box::new(wire), Protocol::Raw));
+    }
+    wire.put_back(&bytes[parsed_len..]);
+    let Some((config, protocol)) = name.and_then(|name| choose(&hello, front, name, target)) else {
         let name = hello.server_name().unwrap_or_default();
         let error = io::Error::other(format!("no listener or no certificate for {name:?}"));
         wire.write_all(&UNRECOGNIZED_NAME).await?;
         wire.shutdown().await?;
         return Err(error);
     };
+    let begun = StartHandshake::from_parts(accepted, wire);
     let stream = begun.into_stream(Arc::new(config)).await?;
     Ok((Box::new(stream), protocol))
+}
+
+/// Appends all that it reads to `bytes`, and returns how many of them rustls has taken. rustls limits them to 64 KiB.
+async fn read_hello(wire: &mut Wire, bytes: &mut Vec<u8>) -> io::Result<(Accepted, usize)> {
+    let (mut acceptor, mut parsed_len) = (Acceptor::default(), 0);
+    loop {
+        if parsed_len == bytes.len() && wire.read_buf(bytes).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        parsed_len += acceptor.read_tls(&mut &bytes[parsed_len..])?;
+        match acceptor.accept() {
+            Ok(None) => {}
+            Ok(Some(accepted)) => return Ok((accepted, parsed_len)),
+            Err((error, mut alert)) => {
+                let mut record = Vec::new();
+                alert.write_all(&mut record)?;
+                wire.write_all(&record).await?;
+                return Err(io::Error::other(error));
+            }
+        }
+    }
 }
 
 /// The protocol of a client without TLS. Its bytes stay in the wire. Only clients with HTTP/1.1
@@ -111,16 +150,12 @@ pub(super) async fn plain(mut wire: Wire, limit: Duration) -> Protocol {
 fn choose(
     hello: &ClientHello<'_>,
     front: &Front,
-    port: &mut Arc<Port>,
+    name: &str,
+    target: Option<&Target>,
 ) -> Option<(ServerConfig, Protocol)> {
-    let name = hello.server_name().or(front.default_name.as_deref())?;
     let mut offered: Vec<&[u8]> = hello.alpn().into_iter().flatten().collect();
     if offered.contains(&HTTP2) {
         offered.retain(|one| *one != GRPC_EXPERIMENT);
-    }
-    let target = front.routes.first_of(name);
-    if let Some(named) = target.and_then(Target::port) {
-        port.clone_from(named);
     }
     let (protocol, accepted): (_, &[&[u8]]) = if offered.contains(&ACME) {
         (Protocol::Challenge, &[ACME])
@@ -131,10 +166,10 @@ fn choose(
             Protocol::Raw,
             if offered.len() == 1 { &offered } else { &[] },
         )
-    } else if offered.contains(&HTTP2) {
+    } else if offered.contains(&HTTP2) && gets_http2(hello, &offered, front, name) {
         (Protocol::Http2, &HTTP)
     } else {
-        (Protocol::Http1, &HTTP)
+        (Protocol::Http1, &HTTP[1..])
     };
     let certificates = front.https.certificates.load();
     let (mut config, store) = match protocol {
@@ -144,4 +179,17 @@ fn choose(
     config.cert_resolver = store.find(name)?;
     config.alpn_protocols = accepted.iter().map(|one| one.to_vec()).collect();
     Some((config, protocol))
+}
+
+/// A client that has no other protocol, such as gRPC, gets HTTP/2 if any route of the name accepts it.
+fn gets_http2(hello: &ClientHello<'_>, offered: &[&[u8]], front: &Front, name: &str) -> bool {
+    let routes = front.routes.reachable(name).filter_map(Target::route);
+    let mut accepts = routes.map(|route| !route.settings.http1_only);
+    if !offered.contains(&HTTP1) {
+        return accepts.any(identity);
+    }
+    let is_gnutls = hello
+        .cipher_suites()
+        .starts_with(&GNUTLS.map(CipherSuite::from));
+    !is_gnutls && accepts.all(identity)
 }

@@ -1,5 +1,7 @@
 //! Rewrites the heads of requests and responses. Pure.
 
+use std::net::SocketAddr;
+
 use hyper::{
     HeaderMap, Method, StatusCode, Version,
     header::{
@@ -25,8 +27,23 @@ pub(super) struct Origin<'a> {
     pub(super) is_tls: bool,
     /// The client is a proxy that knows the earlier part of the way.
     pub(super) is_trusted: bool,
+    /// The headers that only such a proxy may send.
+    pub(super) trust_headers: &'a [String],
     /// What was removed from the path.
     pub(super) prefix: Option<&'a HeaderValue>,
+}
+
+/// HTTP/1.0 needs no host, but endpoints do. Such a request gets the address that its client has connected to.
+pub(super) fn supply_host(head: &mut request::Parts, local: SocketAddr) -> bool {
+    let lacks_host = head.version == Version::HTTP_10
+        && head.uri.authority().is_none()
+        && !head.headers.contains_key(HOST);
+    if lacks_host {
+        let host = SocketAddr::new(local.ip().to_canonical(), local.port()).to_string();
+        head.headers
+            .insert(HOST, host.try_into().expect("an address is ASCII"));
+    }
+    lacks_host
 }
 
 /// Returns the host that a request is for, and leaves only path and query in its URI.
@@ -72,7 +89,7 @@ pub(super) fn to_endpoint(
     }
     let upgrade = wanted_upgrade(headers).filter(|_| head.version == Version::HTTP_11);
     let (clients, protocol) = forwarded(headers, origin);
-    remove_hop_by_hop(headers, is_withheld);
+    remove_hop_by_hop(headers, |name| is_withheld(name, origin));
     set_upgrade(headers, upgrade);
     // The framing describes the body as it was parsed. The endpoint thus cannot find another end
     // of the request than the balancer.
@@ -86,11 +103,19 @@ pub(super) fn to_endpoint(
     }
     join_cookies(headers);
     let host = set_host(headers, origin.host)?;
-    headers.insert(FORWARDED_HOST, host);
+    // Only a trusted proxy's host and prefix can be left.
+    headers.entry(FORWARDED_HOST).or_insert(host);
     headers.insert(FORWARDED_FOR, clients);
     headers.insert(FORWARDED_PROTO, protocol);
     if let Some(prefix) = origin.prefix {
-        headers.insert(FORWARDED_PREFIX, prefix.clone());
+        let joined = headers.get(FORWARDED_PREFIX).and_then(|outer| {
+            let outer = outer
+                .as_bytes()
+                .strip_suffix(b"/")
+                .unwrap_or(outer.as_bytes());
+            HeaderValue::try_from([outer, prefix.as_bytes()].concat()).ok()
+        });
+        headers.insert(FORWARDED_PREFIX, joined.unwrap_or_else(|| prefix.clone()));
     }
     head.version = Version::HTTP_11;
     Ok(())
@@ -132,8 +157,8 @@ fn set_host(headers: &mut HeaderMap, host: &Authority) -> Result<HeaderValue, Re
     Ok(value)
 }
 
-/// The values of `X-Forwarded-For` and `X-Forwarded-Proto`. Other headers of this kind are not
-/// trusted, because load balancers pass them on as their clients sent them.
+/// The values of `X-Forwarded-For` and `X-Forwarded-Proto`. Other headers of this kind are
+/// trusted only by name, because load balancers pass them on as their clients sent them.
 fn forwarded(headers: &HeaderMap, origin: &Origin<'_>) -> (HeaderValue, HeaderValue) {
     let own = HeaderValue::from_static(if origin.is_tls { "https" } else { "http" });
     if !origin.is_trusted {
@@ -213,7 +238,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
 /// Whether a client's header must not reach the endpoint. hyper answers `Expect` itself in
 /// HTTP/1.1. It cannot send any other informational response, so in HTTP/2 the client gets none.
 /// Without `Trailer`, hyper sends no trailers, in which a client could forge headers.
-fn is_withheld(name: &str) -> bool {
+fn is_withheld(name: &str, origin: &Origin<'_>) -> bool {
     // CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.
     let mut words = name.split(['-', '_', '.']);
     let is_forged = name.starts_with('x')
@@ -222,11 +247,12 @@ fn is_withheld(name: &str) -> bool {
             (words.next(), words.next()),
             (Some("forwarded"), _) | (Some("real"), Some("ip"))
         );
-    is_forged
-        || matches!(
-            name,
-            "forwarded" | "expect" | "trailer" | "proxy-authorization"
-        )
+    let is_spelling = |named: &&String| named.split('-').eq(name.split(['-', '_', '.']));
+    let is_untrusted = match origin.trust_headers.iter().find(is_spelling) {
+        Some(named) => !origin.is_trusted || named != name,
+        None => is_forged || name == "forwarded",
+    };
+    is_untrusted || matches!(name, "expect" | "trailer" | "proxy-authorization")
 }
 
 /// HTTP/2 may split the header, and HTTP/1.1 must not (RFC 9113, section 8.2.3).

@@ -26,6 +26,8 @@ pub(super) enum Refusal {
     NoRoute,
     #[error("no service is published on this port under this host name")]
     Misdirected,
+    #[error("this route does not accept HTTP/2: use HTTP/1.1")]
+    Http2,
     #[error("the service has no ready endpoint: check that its tasks are running and healthy")]
     NoEndpoint,
     #[error("cannot connect to the service ({0}): check that it listens on the target port")]
@@ -48,7 +50,7 @@ impl Refusal {
             Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
             Self::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
             Self::NoRedirect | Self::NoRoute => StatusCode::NOT_FOUND,
-            Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+            Self::Misdirected | Self::Http2 => StatusCode::MISDIRECTED_REQUEST,
             Self::NoEndpoint => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unreachable(_) | Self::Response(_) => StatusCode::BAD_GATEWAY,
             Self::Late => StatusCode::GATEWAY_TIMEOUT,

@@ -15,6 +15,7 @@ use crate::{
 pub(super) enum Target {
     Http(Arc<Route>),
     Raw(Arc<Port>),
+    Passthrough(Arc<Port>),
     /// To this port, with HTTPS.
     Redirect(u16),
 }
@@ -31,6 +32,9 @@ pub(super) struct Route {
 impl Target {
     pub(super) fn new(listener: &Listener, port: &Arc<Port>) -> Self {
         let port = Arc::clone(port);
+        if listener.is_passthrough() {
+            return Self::Passthrough(port);
+        }
         if !listener.is_http() {
             return Self::Raw(port);
         }
@@ -48,14 +52,14 @@ impl Target {
     pub(super) fn route(&self) -> Option<&Arc<Route>> {
         match self {
             Self::Http(route) => Some(route),
-            Self::Raw(_) | Self::Redirect(_) => None,
+            Self::Raw(_) | Self::Passthrough(_) | Self::Redirect(_) => None,
         }
     }
 
     pub(super) fn port(&self) -> Option<&Arc<Port>> {
         match self {
             Self::Http(route) => Some(&route.port),
-            Self::Raw(port) => Some(port),
+            Self::Raw(port) | Self::Passthrough(port) => Some(port),
             Self::Redirect(_) => None,
         }
     }

@@ -1,4 +1,4 @@
-//! Forwards decrypted bytes unchanged: for raw listeners, and after an HTTP upgrade.
+//! Forwards bytes unchanged: for raw listeners, for passthrough, and after an HTTP upgrade.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{access::End, port::Port, proxy::Addresses};
 /// The buffer of each direction: one TLS record.
 const BUFFER_LEN: usize = 16 * 1024;
 
-/// Serves the client of a raw listener.
+/// Serves the client of a raw listener, or of one with passthrough.
 pub(super) async fn raw(
     client: &Arc<Client>,
     addresses: Addresses,
@@ -35,7 +35,7 @@ pub(super) async fn raw(
     End::Unserved
 }
 
-/// Copies until both sides have ended. A client ends with `close_notify`. A FIN alone is an
+/// Copies until both sides have ended. If the balancer terminates TLS, a client ends with `close_notify`. A FIN alone is an
 /// error, because anyone on the network can forge it.
 pub(super) async fn relay(
     (mut near, client): (Stream, &Wire),

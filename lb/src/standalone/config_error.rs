@@ -9,7 +9,7 @@ use toml::{
 };
 
 /// Allowed values for each key.
-const ALLOWED: [(&str, &str); 43] = [
+const ALLOWED: [(&str, &str); 46] = [
     (
         "accept_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -39,6 +39,7 @@ const ALLOWED: [(&str, &str); 43] = [
         "hosts",
         "host names, as in [\"example.com\", \"*.example.com\"]",
     ),
+    ("http1_only", YES_OR_NO),
     ("id", TEXT),
     ("idle_ms", MILLISECONDS),
     ("idle_timeout_ms", MILLISECONDS_FROM_1),
@@ -58,6 +59,7 @@ const ALLOWED: [(&str, &str); 43] = [
         "names",
         "host names, as in [\"example.com\", \"*.example.com\"]",
     ),
+    ("passthrough", YES_OR_NO),
     ("path", PATH),
     (
         "policy",
@@ -81,6 +83,7 @@ const ALLOWED: [(&str, &str); 43] = [
         "tls",
         "a table, as in { names = [\"example.com\"], certificate = \"/etc/site.pem\" }",
     ),
+    ("trust_headers", "names, as in [\"X-Forwarded-User\"]"),
     (
         "trust_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -117,6 +120,10 @@ fn reason(text: &str, span: &Range<usize>, message: &str) -> String {
             Some(allowed) => format!("{key} is missing: {allowed}"),
             None => format!("{key} is missing"),
         };
+    }
+    if matches!(text.get(span.clone()), Some("client_ca" | "client-ca")) {
+        return "the balancer does not check client certificates: replace client_ca and certificate with passthrough = true, \
+                and let the endpoints terminate TLS and check them".to_owned();
     }
     let found = entry_at(file.get_ref(), span.start);
     match found.and_then(|(key, value)| Some((key, value, allowed(key)?))) {

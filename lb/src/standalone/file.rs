@@ -108,9 +108,11 @@ struct RawListener {
 #[serde(deny_unknown_fields)]
 struct RawTls {
     names: Vec<String>,
-    certificate: Spanned<PathBuf>,
+    certificate: Option<Spanned<PathBuf>>,
     #[serde(default)]
     raw: bool,
+    #[serde(default)]
+    passthrough: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -122,6 +124,8 @@ struct RawRoute {
     trust_proxy: Vec<Network>,
     cookie: bool,
     response_timeout_ms: Option<NonZeroU64>,
+    trust_headers: Vec<String>,
+    http1_only: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -145,6 +149,39 @@ impl RawListener {
             ..self.port.get().into()
         }
     }
+
+    /// Describes keys that contradict each other, or a missing one.
+    fn flaw(&self) -> Option<&'static str> {
+        if let Some(tls) = &self.tls {
+            if tls.passthrough && (tls.raw || tls.certificate.is_some() || self.route.is_some()) {
+                return Some(
+                    "passthrough decrypts nothing: remove certificate, raw and route, or passthrough",
+                );
+            }
+            if !tls.passthrough && tls.certificate.is_none() {
+                return Some("certificate is missing: a path, in quotes");
+            }
+        }
+        let route = self
+            .route
+            .as_ref()
+            .filter(|route| !route.trust_headers.is_empty())?;
+        let is_name = |name: &String| {
+            !name.is_empty()
+                && name
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        };
+        if !route.trust_headers.iter().all(is_name) {
+            return Some(
+                "trust_headers: expected letters, digits and hyphens, as in [\"X-Forwarded-User\"]",
+            );
+        }
+        route
+            .trust_proxy
+            .is_empty()
+            .then_some("trust_headers needs the network of the proxy: add trust_proxy")
+    }
 }
 
 impl RawTls {
@@ -153,8 +190,8 @@ impl RawTls {
     }
 
     /// Reads and checks the certificate's file. An error has its offset and description.
-    fn certificate(&self) -> Result<Certificate, (usize, String)> {
-        let (path, at) = (self.certificate.get_ref(), self.certificate.span().start);
+    fn certificate(&self, file: &Spanned<PathBuf>) -> Result<Certificate, (usize, String)> {
+        let (path, at) = (file.get_ref(), file.span().start);
         let flaw = |reason: &dyn Display| (at, format!("certificate = {path:?}: {reason}"));
         let pem = read_text(path).map_err(|error| flaw(&error))?;
         check_certificate(&pem).map_err(|error| flaw(&error))?;
@@ -185,12 +222,20 @@ impl File {
         let mut raw: RawFile =
             toml::from_str(text).map_err(|error| config_error::of(text, &error))?;
         let written = raw.listeners.as_deref().unwrap_or_default();
+        if let Some(flaw) = written
+            .iter()
+            .find_map(|one| Some((one.span().start, one.get_ref().flaw()?.to_owned())))
+        {
+            return Err(flaw);
+        }
         let listeners: Vec<Listener> = written.iter().map(listener).collect();
         let secured = written.iter().flat_map(|one| &one.get_ref().tls);
+        let certificates =
+            secured.filter_map(|tls| Some(tls.certificate(tls.certificate.as_ref()?)));
         let table = Table {
             version: 0,
             listeners: listeners.clone(),
-            certificates: secured.map(RawTls::certificate).collect::<Result<_, _>>()?,
+            certificates: certificates.collect::<Result<_, _>>()?,
             ..Table::default()
         };
         table
@@ -288,6 +333,7 @@ fn read_text(path: &Path) -> io::Result<String> {
 
 fn listener(raw: &Spanned<RawListener>) -> Listener {
     let raw = raw.get_ref();
+    let passthrough = raw.tls.as_ref().filter(|tls| tls.passthrough);
     Listener {
         listen: raw.listen(),
         service: raw.service.clone(),
@@ -307,15 +353,25 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
             names: tls.names(),
             raw: tls.raw,
         }),
-        route: raw.route.as_ref().map(|route| Route {
-            hosts: route.hosts.iter().map(|one| one.to_lowercase()).collect(),
-            path: route.path.trim_end_matches('/').to_owned(),
-            strip_path: route.strip_path,
-            trust_proxy: route.trust_proxy.clone(),
-            cookie: route.cookie,
-            response_timeout_ms: route.response_timeout_ms.map(u64::from),
+        route: raw.route.as_ref().map(route).or(passthrough.map(|_| Route {
+            passthrough: true,
             ..Route::default()
-        }),
+        })),
+    }
+}
+
+fn route(raw: &RawRoute) -> Route {
+    let lower = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect();
+    Route {
+        hosts: lower(&raw.hosts),
+        path: raw.path.trim_end_matches('/').to_owned(),
+        strip_path: raw.strip_path,
+        trust_proxy: raw.trust_proxy.clone(),
+        cookie: raw.cookie,
+        response_timeout_ms: raw.response_timeout_ms.map(u64::from),
+        trust_headers: lower(&raw.trust_headers),
+        http1_only: raw.http1_only,
+        ..Route::default()
     }
 }
 

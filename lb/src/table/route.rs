@@ -29,7 +29,14 @@ pub struct Route {
     pub allow: Option<Vec<Network>>,
     /// Only clients with one of these credentials pass. An empty list admits none.
     pub basic_auth: Option<Vec<Credential>>,
-    /// Empty, except on the control socket. A balancer of 0.2.0 ignores guards, so it must find no endpoints behind them.
+    /// Headers, in lower case, that only clients in `trust_proxy` may send.
+    pub trust_headers: Vec<String>,
+    /// Refuses HTTP/2.
+    pub http1_only: bool,
+    /// With TLS: the endpoints terminate it, and get the client's bytes unchanged. Other options then have no effect.
+    pub passthrough: bool,
+    /// Empty, except on the control socket. A balancer of 0.2.0 ignores guards, and one of 0.3.0 `passthrough`, so they must
+    /// find no endpoints there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub guarded_endpoints: Vec<Endpoint>,
 }
@@ -75,7 +82,13 @@ impl Listener {
     /// Whether the balancer reads the clients' bytes as HTTP.
     pub(crate) fn is_http(&self) -> bool {
         let tls = self.tls.as_ref();
-        tls.map_or(self.route.is_some(), |tls| !tls.raw)
+        tls.map_or(self.route.is_some(), |tls| {
+            !tls.raw && !self.is_passthrough()
+        })
+    }
+
+    pub(crate) fn is_passthrough(&self) -> bool {
+        self.tls.is_some() && self.route.as_ref().is_some_and(|route| route.passthrough)
     }
 
     pub(super) fn validate_route(&self) -> Result<(), TableError> {
@@ -87,7 +100,7 @@ impl Listener {
                 "invalid path {:?}: expected a prefix such as /api/v1, with letters, digits and -._~@:+=",
                 route.path
             )
-        } else if !self.is_http() {
+        } else if self.tls.as_ref().is_some_and(|tls| tls.raw) {
             "a route needs HTTP: remove raw, or the route".to_owned()
         } else if self.tls.is_some() && !route.hosts.is_empty() {
             "a route with TLS has the names of tls: remove hosts".to_owned()
@@ -104,7 +117,7 @@ impl Table {
     pub(crate) fn with_guarded_endpoints_swapped(mut self) -> Self {
         for listener in &mut self.listeners {
             if let Some(route) = &mut listener.route
-                && (route.allow.is_some() || route.basic_auth.is_some())
+                && (route.allow.is_some() || route.basic_auth.is_some() || route.passthrough)
             {
                 std::mem::swap(&mut route.guarded_endpoints, &mut listener.endpoints);
             }
@@ -129,12 +142,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_balancer_that_ignores_guards_finds_no_endpoints_behind_them() {
+    fn a_balancer_that_ignores_guards_or_passthrough_finds_no_endpoints_behind_them() {
         let text = r#"{"version": 1, "listeners": [{"port": 80, "service": "web", "route": {"allow": []},
             "endpoints": [{"id": "a", "address": "127.0.0.1:1", "state": "ready"}]}]}"#;
-        let table: Table = serde_json::from_str(text).unwrap();
-        let sent = table.clone().with_guarded_endpoints_swapped();
-        assert_eq!(sent.listeners[0].endpoints, []);
-        assert_eq!(sent.with_guarded_endpoints_swapped(), table);
+        for text in [
+            text,
+            &text.replace(r#""allow": []"#, r#""passthrough": true"#),
+        ] {
+            let table: Table = serde_json::from_str(text).unwrap();
+            let sent = table.clone().with_guarded_endpoints_swapped();
+            assert_eq!(sent.listeners[0].endpoints, []);
+            assert_eq!(sent.with_guarded_endpoints_swapped(), table);
+        }
     }
 }

@@ -289,10 +289,10 @@ fn every_key_says_what_it_may_be() {
             "[[listeners]]\nport = 80\n[[listeners.endpoints]]\n",
             endpoint,
         ),
-        ("[[listeners]]\ntls.", "names certificate raw"),
+        ("[[listeners]]\ntls.", "names certificate raw passthrough"),
         (
             "[[listeners]]\nroute.",
-            "hosts path strip_path trust_proxy cookie response_timeout_ms",
+            "hosts path strip_path trust_proxy cookie response_timeout_ms trust_headers http1_only",
         ),
         ("access_log.", "path format"),
     ] {
@@ -302,6 +302,23 @@ fn every_key_says_what_it_may_be() {
             let expected = format!("{key} = 1.5: expected ");
             assert!(found.starts_with(&expected), "{text}: {found}");
         }
+    }
+}
+
+#[test]
+fn passthrough_and_trusted_headers_are_checked() {
+    let parse = |keys: &str| File::parse(&format!("[[listeners]]\nport = 443\n{keys}\n"));
+    let passed = "tls.names = ['a']\ntls.passthrough = true";
+    assert!(parse(passed).unwrap().table.listeners[0].is_passthrough());
+    for (keys, expected) in [
+        ("tls.names = ['a']", "certificate is missing"),
+        ("tls.client_ca = 'a'", "with passthrough = true"),
+        (&format!("{passed}\nroute.path = '/a'"), "decrypts nothing"),
+        ("route.trust_headers = ['X_A']", "digits and hyphens"),
+        ("route.trust_headers = ['X-A']", "add trust_proxy"),
+    ] {
+        let (_, found) = parse(keys).unwrap_err();
+        assert!(found.contains(expected), "{keys}: {found}");
     }
 }
 
