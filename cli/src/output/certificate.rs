@@ -53,8 +53,7 @@ pub(crate) fn urls(ports: &[PortSpec], name: &str) -> String {
     let urls = ports.iter().filter_map(|port| {
         let tls = port
             .options
-            .tls
-            .as_ref()
+            .terminated_tls()
             .filter(|tls| tls.names.iter().any(|own| own == name))?;
         let path = port.options.prefix();
         Some(match port.published {

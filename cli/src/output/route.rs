@@ -19,7 +19,7 @@ pub(crate) struct RouteRow {
     published_port: u16,
     #[serde(rename = "HostIP")]
     address: Option<IpAddr>,
-    /// `http`, `https`, or `tls` for raw bytes.
+    /// `http`, `https`, or `tls` for raw bytes and passthrough.
     protocol: &'static str,
     host: String,
     /// Empty for raw bytes.
@@ -85,7 +85,7 @@ fn row(service: &str, port: &PortSpec, host: &str) -> RouteRow {
     let prefix = route.prefix();
     let path = if prefix.is_empty() { "/" } else { prefix };
     let (protocol, path) = match &port.options.tls {
-        Some(tls) if tls.raw => ("tls", ""),
+        Some(_) if !port.options.reads_http() => ("tls", ""),
         Some(_) => ("https", path),
         None => ("http", path),
     };
@@ -143,6 +143,7 @@ mod tests {
         let mut web = service(1, "web", 1);
         let ports = [
             "443:1,tls=a.example,raw",
+            "443:1,tls=b.example,passthrough",
             "80:2,path=/",
             "80:3,host=*.example,z.example",
             "80:4,host=z.example,path=/api,strip-path,trust-proxy=10.0.0.0/8",
@@ -157,6 +158,7 @@ mod tests {
             "80|http|*.example|/|web|3|",
             "80|http|*|/|web|2|",
             "443|tls|a.example||web|1|",
+            "443|tls|b.example||web|1|passthrough",
         ];
         assert_eq!(lines, expected);
     }

@@ -436,7 +436,7 @@ fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
             PortMode::Host => "host",
         };
         line(&format!(" {}", published(port)), mode);
-        if let Some(tls) = &port.options.tls {
+        if let Some(tls) = port.options.terminated_tls() {
             let secret = tls.secret.as_ref().map(|name| format!("secret {name}"));
             line("  Certificate:", secret.as_deref().unwrap_or("by ACME"));
             line("  Forwards:", if tls.raw { "raw bytes" } else { "HTTP" });

@@ -160,7 +160,7 @@ fn long(text: &str) -> Result<PortSpec, String> {
     Ok(port)
 }
 
-/// Splits options into keys and values. After a name or a route's network, a field without a key is another one.
+/// Splits options into keys and values. After a name or a value of a list, a field without a key is another one.
 fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
     let mut fields: Vec<(String, &str)> = Vec::new();
     for field in text.split(',') {
@@ -171,7 +171,7 @@ fn fields(text: &str) -> Result<Vec<(String, &str)>, String> {
             None if field == "raw" => ("raw", "true"),
             None if row.is_some_and(|row| row.kind == OptionKind::Switch) => (field, "true"),
             None if row.is_some() => return Err(format!("{field} needs a value: write {field}=…")),
-            None if last.is_some_and(|row| row.kind == OptionKind::Networks) => {
+            None if last.is_some_and(|row| row.kind.is_list()) => {
                 (last.map_or("", |row| row.key), field)
             }
             None if fields.last().is_some_and(|(key, _)| key == "tls") => ("tls", field),
@@ -213,6 +213,7 @@ fn balancer_option(port: &mut PortSpec, key: &str, value: &str) -> Result<bool, 
             .names
             .push(value.trim().to_owned()),
         "cert" => port.options.tls.get_or_insert_default().secret = Some(value.to_owned()),
+        "client-ca" => return Err(RouteOption::NO_CLIENT_CA.to_owned()),
         "raw" => {
             let invalid =
                 |_| format!("invalid raw value ({value}): must be either 'true' or 'false'");
@@ -322,6 +323,8 @@ mod tests {
             ("basic-auth=ann:hidden", "name of a secret"),
             ("basic-auth=a,basic-auth=b", "two values"),
             ("redirect-to=https://a.test", "one host name"),
+            ("client-ca=staff", "with passthrough"),
+            ("trust-header=X_User", "digits and hyphens"),
             ("response-timeout=0", "1ms to 24h"),
             ("response-timeout=30", "missing unit"),
         ] {
@@ -476,7 +479,7 @@ mod tests {
             (
                 "80:80,mode=host",
                 "invalid field key: mode: only tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
-                 response-timeout, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
+                 response-timeout, trust-header, http1-only, passthrough, proxy-protocol, accept-proxy and forward can follow 80:80; the long form is published=…,target=…,mode=host",
             ),
             (
                 "80:80,path=/a,path=/b",
@@ -496,7 +499,7 @@ mod tests {
                 "target=80,foo=1",
                 "invalid field key: foo: expected target, published, protocol, mode, \
                  host_ip, tls, cert, raw, host, path, strip-path, trust-proxy, redirect-to, basic-auth, allow, \
-                 response-timeout, proxy-protocol, accept-proxy or forward",
+                 response-timeout, trust-header, http1-only, passthrough, proxy-protocol, accept-proxy or forward",
             ),
             ("target=80,foo", "invalid field: foo: expected KEY=VALUE"),
         ] {

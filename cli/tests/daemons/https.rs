@@ -206,7 +206,9 @@ fn services_share_a_port_with_a_certificate_from_a_secret() {
     };
     site.ok(&create("web", "tls=a.shop.example,b.shop.example,cert=own"));
     site.ok(&create("raw", "tls=*.shop.example,cert=own,raw"));
+    site.ok(&create("passed", "tls=*.own.example,passthrough"));
     for (options, expected) in [
+        ("tls=a.own.example,allow=::1", "a guard cannot cover a name"),
         ("tls=x.example,cert=own", "not valid for x.example"),
         ("tls=x.example,cert=keyless", "no unencrypted private key"),
         ("tls=x.example,cert=none", "secret create none"),

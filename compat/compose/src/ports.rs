@@ -98,6 +98,9 @@ fn replaces(later: &PortSpec, earlier: &PortSpec) -> bool {
 fn clash(port: &PortSpec, theirs: &PortSpec, other: &str) -> String {
     let (number, own) = (port.published, &port.options);
     let taken = format!("is already published by service {other}");
+    if let Some(name) = port.bypassed_name(theirs) {
+        return PortSpec::guard_conflict(name, number, &format!("a name of service {other}"));
+    }
     if own.route.is_none() && theirs.options.route.is_none() {
         return format!("port {number} {taken}: choose another port");
     }
@@ -209,7 +212,10 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             "protocol" => template.protocol = field.parsed(protocol)?,
             "mode" => template.mode = field.parsed(mode)?,
             "host_ip" => template.address = field.parsed(address)?,
-            "x-tls" => template.options.tls = Some(tls(&field, project)?),
+            "x-tls" => {
+                template.options.tls = Some(tls(&field, project, &mut template.options.route)?)
+            }
+            "x-client-ca" | "client-ca" => field.error(RouteOption::NO_CLIENT_CA),
             "x-host" | "x-path" => route(&field, &mut template.options.route),
             "x-proxy-protocol" => template.proxy_protocol = field.parsed(proxy_protocol),
             "x-accept-proxy" => {
@@ -274,7 +280,7 @@ fn option(
     };
     match row.kind {
         OptionKind::Switch => set(field, &field.flag().unwrap_or(false).to_string()),
-        OptionKind::Networks => {
+        OptionKind::Networks | OptionKind::Headers => {
             let mut networks = field.one_or_more();
             networks.retain(|one| !one.is_null());
             // An empty list must not open a site.
@@ -300,7 +306,7 @@ fn option(
 }
 
 /// Reads `x-tls`: a name, a list of names, or a mapping. Docker ignores the key, so the file stays valid there.
-fn tls(item: &Item<'_>, project: &Project<'_>) -> Option<PortTls> {
+fn tls(item: &Item<'_>, project: &Project<'_>, route: &mut Option<PortRoute>) -> Option<PortTls> {
     let names = |item: &Item<'_>| -> Option<Vec<String>> {
         let names = item.one_or_more().into_iter();
         names.map(|name| name.text().map(str::to_owned)).collect()
@@ -320,7 +326,11 @@ fn tls(item: &Item<'_>, project: &Project<'_>) -> Option<PortTls> {
                     .find(Kind::Secret, field.text()?, &field)?;
                 tls.secret = Some(secret.name.clone());
             }
-            _ => field.unknown(&["names", "cert", "raw"]),
+            "passthrough" | "x-passthrough" => {
+                option(RouteOption::PASSTHROUGH, &field, project, route)?
+            }
+            "client-ca" | "client_ca" | "x-client-ca" => field.error(RouteOption::NO_CLIENT_CA),
+            _ => field.unknown(&["names", "cert", "raw", "passthrough"]),
         }
     }
     Some(tls)

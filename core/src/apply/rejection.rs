@@ -248,6 +248,9 @@ pub enum Rejection {
         /// The other service's name.
         service: String,
     },
+    /// One service guards a name for which another one passes TLS through.
+    #[error("{0}")]
+    GuardBypassed(String),
     /// A secret is the certificate of a published port.
     #[error(
         "secret {name} is the certificate of a port of service {service}: remove the service, or publish the port \
@@ -463,6 +466,7 @@ impl Rejection {
             | Self::ServerNameInUse { .. }
             | Self::RouteInUse { .. }
             | Self::OtherCertificate { .. }
+            | Self::GuardBypassed(_)
             | Self::CertificateInUse { .. }
             | Self::PasswordsInUse(..)
             | Self::NoFreePort

@@ -205,6 +205,11 @@ fn taken(
             route: format!("{name}{path}/"),
             service,
         },
+        Conflict::Guard(name) => Rejection::GuardBypassed(PortSpec::guard_conflict(
+            name,
+            port,
+            &format!("port {} of service {service}", theirs.describe()),
+        )),
         Conflict::Certificate(name) => Rejection::OtherCertificate {
             name: name.to_owned(),
             service,

@@ -104,7 +104,7 @@ pub struct PortOptions {
     /// other clients, such a header is treated as ordinary data.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accept_proxy: Vec<Cidr>,
-    /// Present if the balancer ends TLS.
+    /// Present if the balancer ends TLS, or passes it through by the server name.
     #[serde(rename = "TLS", skip_serializing_if = "Option::is_none")]
     pub tls: Option<PortTls>,
     /// Present if the balancer chooses the service by the host name or the path of each request.
@@ -125,9 +125,22 @@ impl PortOptions {
     /// Whether the balancer reads the requests.
     #[must_use]
     pub fn reads_http(&self) -> bool {
-        self.tls
-            .as_ref()
-            .map_or(self.route.is_some(), |tls| !tls.raw)
+        self.tls.as_ref().map_or(self.route.is_some(), |tls| {
+            !tls.raw && !self.is_passthrough()
+        })
+    }
+
+    /// Whether the task terminates TLS, and the balancer reads only the server name.
+    #[must_use]
+    pub fn is_passthrough(&self) -> bool {
+        let route = self.route.as_ref();
+        route.is_some_and(|route| route.option(RouteOption::PASSTHROUGH).is_some())
+    }
+
+    /// The TLS settings, if the balancer terminates TLS and so needs a certificate.
+    #[must_use]
+    pub fn terminated_tls(&self) -> Option<&PortTls> {
+        self.tls.as_ref().filter(|_| !self.is_passthrough())
     }
 
     /// Whether its route has this option.
@@ -173,7 +186,7 @@ impl PortOptions {
     /// The route as options of `--publish`, each after a comma. Empty without a route.
     #[must_use]
     pub fn route_text(&self) -> String {
-        let Some(route) = &self.route else {
+        let Some(route) = self.route.as_ref().filter(|_| !self.is_passthrough()) else {
             return String::new();
         };
         let hosts = route.hosts.join(",");
@@ -220,6 +233,8 @@ pub(crate) enum Conflict<'a> {
     Route(&'a str, &'a str),
     /// They take the certificate of this server name from different sources. A balancer has one for each name.
     Certificate(&'a str),
+    /// They have the same number and can both match this name. One has a guard, and the other passes TLS through.
+    Guard(&'a str),
 }
 
 impl PortSpec {
@@ -276,16 +291,47 @@ impl PortSpec {
         if same_number && self.address != other.address {
             return Some(Conflict::Number);
         }
+        if let Some(name) = self.bypassed_name(other) {
+            return Some(Conflict::Guard(name));
+        }
         let name = own.shared_name(theirs)?;
         let prefix = self.options.prefix();
         let same_path = prefix == other.options.prefix();
-        if same_number && (own.raw || theirs.raw || (same_path && prefix.is_empty())) {
+        let has_all_paths = !self.options.reads_http() || !other.options.reads_http();
+        if same_number && (has_all_paths || (same_path && prefix.is_empty())) {
             return Some(Conflict::Name(name));
         }
         if same_number && same_path {
             return Some(Conflict::Route(name, prefix));
         }
+        let (own, theirs) = (
+            self.options.terminated_tls()?,
+            other.options.terminated_tls()?,
+        );
         (own.secret != theirs.secret).then_some(Conflict::Certificate(name))
+    }
+
+    /// A name that one of the ports guards, and for which the other one passes TLS through.
+    #[must_use]
+    pub fn bypassed_name(&self, other: &Self) -> Option<&str> {
+        let (own, theirs) = (&self.options, &other.options);
+        let bypasses = (own.is_passthrough() && theirs.is_guarded())
+            || (own.is_guarded() && theirs.is_passthrough());
+        let tls = own
+            .tls
+            .as_ref()
+            .filter(|_| bypasses && self.published != 0 && self.has_number_of(other))?;
+        tls.overlapping_name(theirs.tls.as_ref()?)
+            .map(String::as_str)
+    }
+
+    /// The error for a [bypassed name](Self::bypassed_name). `other` describes the other port.
+    #[must_use]
+    pub fn guard_conflict(name: &str, number: u16, other: &str) -> String {
+        format!(
+            "{name} on port {number} overlaps with {other}, and a guard cannot cover a name with passthrough: \
+             choose names that do not overlap, or another port"
+        )
     }
 
     /// The conflict of two ports with one number, of which at most one has TLS.

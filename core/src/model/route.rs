@@ -64,6 +64,9 @@ impl PortRoute {
 
     /// `tls` is that of the same port.
     pub(super) fn validate(&self, tls: Option<&PortTls>) -> Result<(), InvalidSpec> {
+        if self.option(RouteOption::PASSTHROUGH).is_some() {
+            return self.validate_passthrough(tls);
+        }
         if tls.is_some_and(|tls| tls.raw) {
             return invalid(
                 "a port with raw reads no HTTP, so it cannot have host, path or another option of a route: remove raw, \
@@ -101,11 +104,36 @@ impl PortRoute {
         self.validate_options(names).map_err(InvalidSpec)
     }
 
+    fn validate_passthrough(&self, tls: Option<&PortTls>) -> Result<(), InvalidSpec> {
+        let Some(tls) = tls else {
+            return invalid("passthrough chooses the service by the server name: add tls=NAME (in Compose: x-tls)".to_owned());
+        };
+        let others = [
+            (tls.raw, "raw"),
+            (tls.secret.is_some(), "cert"),
+            (!self.hosts.is_empty(), "host"),
+            (!self.prefix().is_empty(), "path"),
+        ];
+        let rows = RouteOption::ALL
+            .iter()
+            .filter(|row| **row != RouteOption::PASSTHROUGH);
+        let rows = rows.map(|row| (!row.values(self).is_empty(), row.key));
+        match others.into_iter().chain(rows).find(|(is_set, _)| *is_set) {
+            Some((_, key)) => invalid(format!(
+                "a port with passthrough decrypts nothing, so {key} cannot work: remove {key} or passthrough"
+            )),
+            None => self.validate_options(&tls.names).map_err(InvalidSpec),
+        }
+    }
+
     fn validate_options(&self, names: &[String]) -> Result<(), String> {
         for key in self.options.keys() {
             let row = RouteOption::named(key);
             row.ok_or_else(|| format!("unknown option {key:?} of a port: remove it"))?
                 .validate(self)?;
+        }
+        if self.option(RouteOption::TRUST_HEADER).is_some() && self.trust_proxy.is_empty() {
+            return Err("trust-header needs the network of the proxy: add trust-proxy=NETWORK (in Compose: x-trust-proxy)".to_owned());
         }
         let Some(to) = self.option(RouteOption::REDIRECT_TO) else {
             return Ok(());

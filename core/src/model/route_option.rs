@@ -42,6 +42,16 @@ pub enum OptionKind {
     Secret,
     /// Whole seconds or milliseconds: `30s`, `1500ms`.
     Duration,
+    /// The name of a header. The option may be repeated.
+    Headers,
+}
+
+impl OptionKind {
+    /// Whether an option can have several values.
+    #[must_use]
+    pub fn is_list(self) -> bool {
+        matches!(self, Self::Networks | Self::Headers)
+    }
 }
 
 macro_rules! rows {
@@ -69,11 +79,18 @@ rows! {
     BASIC_AUTH: "basic-auth", Secret, 3, "Passwords", "ask for one of the secret's lines USER:PASSWORD";
     ALLOW: "allow", Networks, 3, "Allows", "refuse HTTP requests from other networks";
     RESPONSE_TIMEOUT: "response-timeout", Duration, 3, "Response timeout", "answer 504 if the response begins later";
+    TRUST_HEADER: "trust-header", Headers, 4, "Trusts header", "pass this header only from the networks of trust-proxy";
+    HTTP1_ONLY: "http1-only", Switch, 4, "HTTP/1 only", "do not offer HTTP/2";
+    PASSTHROUGH: "passthrough", Switch, 4, "Passthrough", "let the task terminate TLS for the names of tls=";
 }
 
 impl RouteOption {
     /// The options that keep clients out. `traffic/guards` has the design.
     pub const GUARDS: [Self; 2] = [Self::BASIC_AUTH, Self::ALLOW];
+
+    /// The error for `client-ca`, which users of other proxies try.
+    pub const NO_CLIENT_CA: &str = "the balancer does not check client certificates: replace client-ca and cert with \
+        passthrough (in Compose: x-passthrough: true), and let the task terminate TLS and check them";
 
     /// The row with this key.
     #[must_use]
@@ -90,6 +107,7 @@ impl RouteOption {
             OptionKind::Name => "=NAME",
             OptionKind::Secret => "=SECRET",
             OptionKind::Duration => "=DURATION",
+            OptionKind::Headers => "=HEADER, repeatable",
         };
         format!("{}{value} ({})", self.key, self.help)
     }
@@ -142,11 +160,16 @@ impl RouteOption {
     fn check_number(self, values: &[String]) -> Result<(), String> {
         let key = self.key;
         match values {
-            [one, other, ..] if self.kind != OptionKind::Networks => Err(format!(
+            [one, other, ..] if !self.kind.is_list() => Err(format!(
                 "{key} has two values, {one} and {other}: remove one"
             )),
             _ if values.len() > MAX_NETWORKS => Err(format!(
-                "{key} has too many networks: at most {MAX_NETWORKS}"
+                "{key} has too many {}: at most {MAX_NETWORKS}",
+                if self.kind == OptionKind::Headers {
+                    "headers"
+                } else {
+                    "networks"
+                }
             )),
             _ => Ok(()),
         }
@@ -174,6 +197,12 @@ impl RouteOption {
                 "invalid {key} value: expected the name of a secret that has lines USER:PASSWORD"
             )),
             OptionKind::Secret => Ok(text.to_owned()),
+            OptionKind::Headers if text.is_empty() || !text.bytes().all(is_in_header) => {
+                Err(format!(
+                    "invalid {key} value {text:?}: expected letters, digits and hyphens, such as X-Forwarded-User"
+                ))
+            }
+            OptionKind::Headers => Ok(text.to_ascii_lowercase()),
             OptionKind::Duration => match duration(text) {
                 Some(time) if time.subsec_millis() == 0 => Ok(format!("{}s", time.as_secs())),
                 Some(time) => Ok(format!("{}ms", time.as_millis())),
@@ -209,6 +238,10 @@ impl PortRoute {
         });
         texts.collect()
     }
+}
+
+fn is_in_header(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'-'
 }
 
 fn duration(text: &str) -> Option<Duration> {

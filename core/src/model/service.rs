@@ -190,11 +190,11 @@ impl ServiceSpec {
     /// Drain timeout of a service that specifies none.
     pub const DEFAULT_DRAIN_TIMEOUT: Duration = super::settings::DRAIN_TIMEOUT;
 
-    /// The TLS settings of all ports that have some.
+    /// The TLS settings of all ports on which the balancers terminate TLS.
     pub fn tls(&self) -> impl Iterator<Item = &PortTls> {
         self.ports
             .iter()
-            .filter_map(|port| port.options.tls.as_ref())
+            .filter_map(|port| port.options.terminated_tls())
     }
 
     /// The secrets and configs of containers and ports, each with its name and its version.

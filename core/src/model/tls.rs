@@ -55,7 +55,8 @@ impl PortTls {
         }
     }
 
-    pub(super) fn validate(&self) -> Result<(), InvalidSpec> {
+    /// With `passthrough`, the task has the certificate.
+    pub(super) fn validate(&self, passthrough: bool) -> Result<(), InvalidSpec> {
         if !(1..=MAX_NAMES).contains(&self.names.len()) {
             return invalid(format!(
                 "a port with TLS has {} names: expected 1 to {MAX_NAMES}, as in tls=shop.example.com",
@@ -63,14 +64,14 @@ impl PortTls {
             ));
         }
         for name in &self.names {
-            if let Some(flaw) = self.flaw(name) {
+            if let Some(flaw) = Self::flaw(name, passthrough || self.secret.is_some()) {
                 return invalid(format!("invalid server name {name:?}: {flaw}"));
             }
         }
         Ok(())
     }
 
-    fn flaw(&self, name: &str) -> Option<&'static str> {
+    fn flaw(name: &str, has_certificate: bool) -> Option<&'static str> {
         let domain = name.strip_prefix("*.").unwrap_or(name);
         if name.parse::<IpAddr>().is_ok() {
             Some("clients send no server name for an IP address: use a name from DNS")
@@ -78,7 +79,7 @@ impl PortTls {
             Some("write the name in punycode (xn--…)")
         } else if !is_name(name) {
             Some("expected a name from DNS, such as shop.example.com")
-        } else if self.secret.is_some() {
+        } else if has_certificate {
             None
         } else if domain != name {
             Some("a wildcard needs your own certificate: add cert=SECRET, or list the names")
@@ -89,6 +90,19 @@ impl PortTls {
         } else {
             None
         }
+    }
+
+    /// A name that the other one has too, or that matches or is matched by one of its names.
+    pub(super) fn overlapping_name(&self, other: &Self) -> Option<&String> {
+        let matches = |pattern: &str, name: &str| {
+            let domain = name.split_once('.').map(|(_, domain)| domain);
+            pattern == name || (domain.is_some() && pattern.strip_prefix("*.") == domain)
+        };
+        let theirs = || other.names.iter().map(|name| Self::normal_name(name));
+        self.names.iter().find(|own| {
+            let own = Self::normal_name(own);
+            theirs().any(|name| matches(&own, &name) || matches(&name, &own))
+        })
     }
 
     /// A name that both have.
@@ -142,13 +156,13 @@ mod tests {
             (&format!("{longest}b"), None, "expected a name"),
             (&format!("{}.com", "a".repeat(64)), None, "expected a name"),
         ] {
-            let error = tls(&[name], secret).validate().err();
+            let error = tls(&[name], secret).validate(false).err();
             let error = error.map(|error| error.to_string()).unwrap_or_default();
             assert_eq!(error.is_empty(), expected.is_empty(), "{name}: {error}");
             assert!(error.contains(expected), "{name}: {error}");
         }
-        assert!(tls(&[], None).validate().is_err());
-        assert!(tls(&["a.example"; 101], None).validate().is_err());
+        assert!(tls(&[], None).validate(false).is_err());
+        assert!(tls(&["a.example"; 101], None).validate(false).is_err());
     }
 
     #[test]

@@ -409,7 +409,7 @@ fn ports(ports: &[PortSpec]) -> Result<(), InvalidSpec> {
                     port.published, port.target
                 ));
             }
-            tls.validate()?;
+            tls.validate(port.options.is_passthrough())?;
         }
         if let Some(route) = &port.options.route {
             if (port.protocol, port.mode) != (Protocol::Tcp, PortMode::Ingress) {
@@ -435,6 +435,11 @@ fn no_conflict(port: &PortSpec, others: &[PortSpec]) -> Result<(), InvalidSpec> 
         }
         Some(Conflict::Route(name, path)) => invalid(format!(
             "route {name}{path}/ is published twice on port {number}"
+        )),
+        Some(Conflict::Guard(name)) => invalid(PortSpec::guard_conflict(
+            name,
+            number,
+            "another port of the service",
         )),
         Some(Conflict::Certificate(name)) => invalid(format!(
             "{name} has two different certificates: give all its ports the same cert=SECRET, or none"

@@ -125,6 +125,9 @@ fn route(route: &PortRoute, passwords: &[Passwords]) -> table::Route {
         redirect_to: route.option(RouteOption::REDIRECT_TO).map(str::to_owned),
         allow: route.option(RouteOption::ALLOW).map(networks),
         basic_auth: route.option(RouteOption::BASIC_AUTH).map(credentials),
+        trust_headers: RouteOption::TRUST_HEADER.values(route),
+        http1_only: route.option(RouteOption::HTTP1_ONLY).is_some(),
+        passthrough: route.option(RouteOption::PASSTHROUGH).is_some(),
         ..table::Route::default()
     }
 }

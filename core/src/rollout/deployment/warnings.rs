@@ -101,7 +101,8 @@ fn ended_https(direction: Direction, before: &ServiceSpec, spec: &ServiceSpec) -
         Direction::Forward => "add a port with x-tls to the file",
         Direction::Back => "deploy the earlier version from a file that has a port with x-tls",
     };
-    spec.tls().next().is_none().then(|| {
+    let mut ports = spec.ports.iter();
+    ports.all(|port| port.options.tls.is_none()).then(|| {
         format!(
             "this deployment ends HTTPS for {names} of service {}: to keep it, {advice}",
             spec.name

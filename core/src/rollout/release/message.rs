@@ -121,6 +121,9 @@ pub fn unseen_statuses(state: &State, spec: &ServiceSpec) -> Option<String> {
     }
     let port = ports.next()?;
     let cure = match (&port.options.tls, spec.labels.get(NAMESPACE_LABEL)) {
+        _ if port.options.is_passthrough() => {
+            "remove `passthrough` from the port, and let the task serve plain HTTP"
+        }
         (Some(_), _) => "remove `raw` from the port",
         (None, Some(_)) => "add `x-path: /` to the port, in the long syntax",
         (None, None) => "publish the port with `path=/`",

@@ -191,7 +191,7 @@ fn list_served(case: &Case<'_>, running: &[&Task], report: &mut Report) {
                 published: port.published,
                 protocol: port.protocol,
                 is_local: port.address.is_some(),
-                has_tls: port.options.tls.is_some(),
+                has_tls: port.options.terminated_tls().is_some(),
                 answers: is_tcp && answers(running, port.target),
             });
         }

@@ -95,7 +95,7 @@ fn certificates(state: &State, listeners: &[Listener]) -> Vec<ServerCertificate>
     for listener in listeners {
         if let Some((service, tls)) = state
             .service(&listener.service)
-            .zip(listener.options.tls.as_ref())
+            .zip(listener.options.terminated_tls())
         {
             let found = |name| Some((name, certificate(state, service, tls, name)?));
             by_name.extend(tls.names.iter().map(String::as_str).filter_map(found));
@@ -137,7 +137,10 @@ fn certificate<'a>(
 fn redirect(state: &State, listeners: &[Listener]) -> Option<Redirect> {
     let is_https = |listener: &&Listener| {
         listener.listen.port == PortTls::HTTPS_PORT
-            && listener.options.tls.as_ref().is_some_and(|tls| !tls.raw)
+            && listener
+                .options
+                .terminated_tls()
+                .is_some_and(|tls| !tls.raw)
     };
     let to = listeners.iter().find(is_https)?.listen;
     let port = PortTls::HTTP_PORT;

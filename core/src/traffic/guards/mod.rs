@@ -14,6 +14,7 @@
 //! | event | effect |
 //! |---|---|
 //! | a node is older, or cannot close task ports | the guard is refused |
+//! | a port would pass TLS through for a name that a guard covers | the two ports conflict (`model/ports.rs`), so the later one is refused |
 //! | an older manager, agent or client reads the route | it refuses the route (`proto/src/convert/ports.rs`) |
 //! | an older balancer still listens | it finds no endpoints (`lb/src/table/route.rs`) |
 //! | the passwords are missing or unreadable | every client gets 401 |

@@ -479,3 +479,50 @@ fn a_restore_names_who_returns_and_no_password() {
         expected.map(|end| format!("port 80 (a.test) of service web accepts {end}"))
     );
 }
+
+/// Like [`site`], with the name in `tls=`.
+fn secure(name: &str, route: &str) -> ServiceSpec {
+    let mut spec = site(name, &[route]);
+    let options = &mut spec.ports[0].options;
+    options.tls.get_or_insert_default().names =
+        std::mem::take(&mut options.route.as_mut().unwrap().hosts);
+    spec
+}
+
+#[test]
+fn passthrough_conflicts_with_a_guard_that_can_match_its_name() {
+    for (guarded, passed, conflicts) in [
+        ("a.test", "a.test", true),
+        ("*.test", "a.test", true),
+        ("a.test", "*.test", true),
+        ("*.test", "a.b.test", false),
+        ("b.test", "a.test", false),
+    ] {
+        let guarded = secure("web", &format!("{guarded}/ allow=::1"));
+        let passed = secure("own", &format!("{passed}/ passthrough=true"));
+        for (one, other) in [(&guarded, &passed), (&passed, &guarded)] {
+            let conflict = one.ports[0].conflict(&other.ports[0]);
+            assert_eq!(
+                matches!(conflict, Some(crate::model::Conflict::Guard(_))),
+                conflicts,
+                "{:?}",
+                one.ports
+            );
+        }
+    }
+}
+
+#[test]
+fn passthrough_needs_no_certificate_and_excludes_other_options() {
+    let mut world = World::new(1);
+    world.create(1, secure("own", "*.test/ passthrough=true"));
+    assert!(crate::certificates::wanted(&world.state).is_empty());
+    for (route, expected) in [
+        ("a.test/ passthrough=true allow=::1", "remove allow or"),
+        ("a.test/api passthrough=true", "remove path or"),
+        ("a.test/ trust-header=X-User", "add trust-proxy"),
+    ] {
+        let error = secure("own", route).validate().unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

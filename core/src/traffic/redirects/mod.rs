@@ -59,7 +59,7 @@ fn lost<'a>(specs: &[&'a ServiceSpec]) -> Option<(&'a str, BTreeSet<&'a str>)> {
 
 fn is_redirected(port: &PortSpec) -> bool {
     (port.published, port.protocol) == (PortTls::HTTPS_PORT, Protocol::Tcp)
-        && port.options.tls.as_ref().is_some_and(|tls| !tls.raw)
+        && port.options.terminated_tls().is_some_and(|tls| !tls.raw)
 }
 
 #[cfg(test)]
