@@ -19,7 +19,7 @@ const PLACES: [(&str, &str); 7] = [
 ];
 
 /// Keys that the translation knows only to refuse them.
-const REFUSED: [&str; 3] = ["format", "link_local_ips", "mac_address"];
+const REFUSED: [&str; 4] = ["format", "link_local_ips", "mac_address", "x-client-ca"];
 
 /// This compares names, so it misses a new key whose name the file has in another mapping.
 #[test]
