@@ -4,10 +4,13 @@
 //! replaces their source by the service's address, because clients ignore other sources. A task on
 //! the client's own host would answer past the relay. It therefore sees the service's address as its
 //! client, with a port that is free there.
+//!
+//! A task may answer from another socket, as TFTP does. This begins a session between the client and that port of the
+//! service's address. For a task on another host, it does so only until the port that the client has asked answers.
 
 use std::collections::HashMap;
 use std::mem;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 use crate::index::{Holder, Index};
@@ -44,6 +47,8 @@ struct Period {
     routes: HashMap<Ends, Route>,
     /// The session of each answer, by the client as the task sees it, and the task.
     answers: HashMap<(SocketAddrV4, SocketAddrV4), Ends>,
+    /// The sessions that any port of their task may answer, by the client as the task sees it, and the task's address.
+    requests: HashMap<(SocketAddrV4, Ipv4Addr), Ends>,
 }
 
 /// The client and the service as the client sees them.
@@ -73,10 +78,13 @@ impl Sessions {
         }
         let ended = self.current.remove(&ends);
         let known = ended.or_else(|| self.previous.remove(&ends));
-        let route = match known.filter(usable) {
-            Some(route) => route,
-            None => self.choose(index, ends)?,
-        };
+        let known = known.filter(usable);
+        let is_new = known.is_none();
+        let route = known.or_else(|| self.choose(index, ends))?;
+        if is_new || route.source != ends.client {
+            let request = (route.source, *route.task.address.ip());
+            self.current.requests.insert(request, ends);
+        }
         self.current.insert(ends, route.clone());
         Some(route)
     }
@@ -89,15 +97,30 @@ impl Sessions {
         now: Instant,
     ) -> Option<Ends> {
         self.advance(now);
-        self.find(client, task)
+        let (answer, request) = ((client, task), (client, *task.ip()));
+        let asked = self.find(|period| period.requests.get(&request)).copied();
+        if let Some(&ends) = self.find(|period| period.answers.get(&answer)) {
+            if asked == Some(ends) && ends.client == client {
+                self.current.requests.remove(&request);
+                self.previous.requests.remove(&request);
+            }
+            return Some(ends);
+        }
+        let mut ends = asked?;
+        let route = self.find(|period| period.routes.get(&ends));
+        let mut route = route
+            .filter(|route| route.task.address.ip() == task.ip())?
+            .clone();
+        route.task.address = task;
+        ends.service.set_port(task.port());
+        self.current.remove(&ends);
+        self.previous.remove(&ends);
+        self.current.insert(ends, route);
+        Some(ends)
     }
 
-    fn find(&self, client: SocketAddrV4, task: SocketAddrV4) -> Option<Ends> {
-        let answer = (client, task);
-        let found = self.current.answers.get(&answer);
-        found
-            .or_else(|| self.previous.answers.get(&answer))
-            .copied()
+    fn find<'a, T>(&'a self, get: impl Fn(&'a Period) -> Option<T>) -> Option<T> {
+        get(&self.current).or_else(|| get(&self.previous))
     }
 
     /// The way of a new session.
@@ -128,7 +151,11 @@ impl Sessions {
         };
         let ports = (0..PORT_ATTEMPTS).map(port).filter(|&port| port != 0);
         let mut sources = ports.map(|port| SocketAddrV4::new(*ends.service.ip(), port));
-        sources.find(|&source| self.find(source, task).is_none())
+        sources.find(|&source| {
+            let asked = self.find(|period| period.requests.get(&(source, *task.ip())));
+            let answered = self.find(|period| period.answers.get(&(source, task)));
+            answered.is_none() && asked.is_none_or(|other| other.client == ends.client)
+        })
     }
 
     /// Begins a new period if it is time.
@@ -229,6 +256,44 @@ mod tests {
         assert_eq!(send(sessions, &index, CLIENT, later), remote);
         assert_eq!(sessions.current.answers.len(), 1);
         assert_eq!(sessions.previous.answers.len(), 0);
+    }
+
+    #[test]
+    fn another_socket_of_the_task_talks_with_the_client() {
+        let index = Index::new(example::table("a"));
+        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        // The first task is on this host.
+        for (client, is_local) in [(CLIENT, true), ("10.208.0.20:5", false)] {
+            let first = sessions.route(&index, ends(client), now).unwrap();
+            let socket = |port| SocketAddrV4::new(*first.task.address.ip(), port);
+            let branch = sessions.answered(socket(4000), first.source, now).unwrap();
+            assert_eq!(
+                format!("{} {}", branch.client, branch.service),
+                format!("{client} 10.208.0.10:4000")
+            );
+            let back = sessions.route(&index, branch, now).unwrap();
+            assert_eq!(
+                (back.source, back.task.address),
+                (first.source, socket(4000))
+            );
+            assert_eq!(
+                sessions.answered(socket(8125), first.source, now),
+                Some(ends(client))
+            );
+            // Without a session, a datagram of another host arrives with its true source.
+            assert_eq!(
+                sessions.answered(socket(4001), first.source, now).is_some(),
+                is_local
+            );
+        }
+        let other = Ends {
+            service: "10.208.0.10:69".parse().unwrap(),
+            ..ends(OTHER)
+        };
+        assert_eq!(
+            sessions.route(&index, other, now).unwrap().source.port(),
+            41_502
+        );
     }
 
     #[test]
