@@ -68,7 +68,7 @@ pub(crate) struct OpenSocket {
 
 /// A handle to the balancer's task; cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Handle(mpsc::Sender<Command>);
+pub(crate) struct Handle(mpsc::Sender<Command>, Arc<Udp>);
 
 /// The balancer's task has ended, which happens only while the process ends.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
@@ -138,6 +138,10 @@ impl Handle {
         self.ask(|reply| Command::Inherit(sockets, reply)).await
     }
 
+    pub(crate) fn udp(&self) -> &Udp {
+        &self.1
+    }
+
     /// Applies settings to all later events.
     pub(crate) async fn configure(&self, settings: Settings) -> Result<(), Ended> {
         self.ask(|reply| Command::Configure(settings, reply)).await
@@ -186,8 +190,9 @@ pub(crate) fn spawn(
         shutting_down: false,
         started_at_ms: now_ms(),
     };
+    let handle = Handle(sender, Arc::clone(&balancer.udp));
     tokio::spawn(balancer.run(receiver));
-    Handle(sender)
+    handle
 }
 
 struct Balancer {

@@ -14,7 +14,7 @@
 //!
 //! ```text
 //! balancer died:        start the next, Inherit, SetTable
-//! balancer is replaced: move its socket aside; start the next, Inherit, SetTable; Retire the old
+//! balancer is replaced: move its socket aside; start the next, Inherit, InheritFlows, SetTable; Retire the old
 //! ```
 
 mod aside;

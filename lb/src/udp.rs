@@ -30,7 +30,8 @@
 //! | a task does not listen | ICMP says so. The endpoint is ejected for 2 s, and the flow's first datagram goes to another one. |
 //! | a host is lost | its flows are retired within half a second after its probes have failed |
 //! | too many flows | a new flow replaces those that were silent for longest, single datagrams first |
-//! | the balancer is replaced | the new process reads from the same socket and chooses again. The old one retires its flows. |
+//! | the balancer is replaced | the old process stops reading, and the new one gets the sockets of its flows before the first table. Flows through a tunnel, and all of version 0.3, are retired instead. |
+//! | the new process fails | the old one reads again after 3 s, without the flows |
 //! | the balancer crashes | datagrams wait in the socket, which the daemon holds; answers under way are lost |
 //! | the task ports are closed for UDP | datagrams for other hosts are lost. The relay carries only those of private endpoints, and no probe notices it. With several nodes, publishing the first UDP port prints a warning. |
 //! | another program has the port | the node reports it, but its health page stays at 200 |
@@ -41,15 +42,29 @@ pub(crate) mod socket;
 
 use std::{
     io,
+    net::SocketAddr,
     os::fd::OwnedFd,
-    sync::{Arc, OnceLock, mpsc},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
 };
 
 use rustix::event::{EventfdFlags, eventfd};
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use self::forwarder::Forwarder;
 use crate::{engine::Listening, shared::Shared};
+
+/// Describes a flow to the next balancer, which may be of a later version.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct FlowLabel {
+    published: SocketAddr,
+    ends: socket::Ends,
+    /// The endpoint's name in cookies, which no version changes.
+    endpoint: u64,
+}
+
+/// Flows with their sockets, on the way to another process.
+pub(crate) type HandedFlows = Vec<(FlowLabel, OwnedFd)>;
 
 /// The handle of the thread. The thread ends with the balancer.
 #[derive(Debug)]
@@ -57,6 +72,8 @@ pub(crate) struct Udp {
     shared: Arc<Shared>,
     /// Empty before the first UDP port.
     mailbox: OnceLock<Mailbox>,
+    /// Flows that wait for the first table.
+    inherited: Mutex<HandedFlows>,
 }
 
 /// Each sender waits for its answer, so few commands are queued.
@@ -69,7 +86,8 @@ struct Mailbox {
 
 #[derive(Debug)]
 enum Command {
-    Listen(Vec<Arc<Listening>>),
+    Listen(Vec<Arc<Listening>>, HandedFlows),
+    Release(usize, oneshot::Sender<HandedFlows>),
     Part,
     End,
 }
@@ -79,6 +97,7 @@ impl Udp {
         Self {
             shared,
             mailbox: OnceLock::new(),
+            inherited: Mutex::default(),
         }
     }
 
@@ -115,9 +134,27 @@ impl Udp {
     /// Reads from exactly these sockets. Once this returns, the other ones and their flows are closed, and no datagram
     /// follows a choice of an earlier table.
     pub(crate) async fn publish(&self, sockets: Vec<Arc<Listening>>) {
+        let flows = std::mem::take(&mut *self.inherited());
         if let Some(mailbox) = self.mailbox.get() {
-            mailbox.ask(Command::Listen(sockets)).await;
+            mailbox.ask(Command::Listen(sockets, flows)).await;
         }
+    }
+
+    /// The flows that the next table continues.
+    pub(crate) fn inherited(&self) -> MutexGuard<'_, HandedFlows> {
+        self.inherited
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives at most `limit` flows to a successor, and leaves the datagrams of clients to it.
+    pub(crate) async fn release(&self, limit: usize) -> Option<HandedFlows> {
+        let (reply, flows) = oneshot::channel();
+        self.mailbox
+            .get()?
+            .ask(Command::Release(limit, reply))
+            .await;
+        flows.await.ok()
     }
 
     /// Leaves the sockets to a successor. Answers that are under way still reach their clients.
@@ -144,7 +181,13 @@ fn run(mut forwarder: Forwarder, commands: &mpsc::Receiver<(Command, oneshot::Se
         forwarder.round();
         for (command, reply) in commands.try_iter() {
             match command {
-                Command::Listen(sockets) => forwarder.listen(sockets),
+                Command::Listen(sockets, flows) => {
+                    forwarder.listen(sockets);
+                    for (label, socket) in flows {
+                        forwarder.adopt(label, socket);
+                    }
+                }
+                Command::Release(limit, flows) => _ = flows.send(forwarder.release(limit)),
                 Command::Part => forwarder.part(),
                 Command::End => return,
             }

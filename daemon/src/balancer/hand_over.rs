@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use swarmlet_lb::control::Client;
+use swarmlet_lb::table::Protocol;
 use tokio::time::timeout;
 
 use super::Restarted;
@@ -31,6 +33,12 @@ impl Owner {
         let mut next = Link::start(&self.launch).await?;
         let ready = async {
             self.listeners.hand_over(&next).await?;
+            let mut listeners = table.listeners.iter();
+            if listeners.any(|one| one.listen.protocol == Protocol::Udp)
+                && let Err(error) = Client::pass_flows(link.control(), next.control()).await
+            {
+                tracing::info!(%error, "the old balancer passes no UDP flows on: they choose new tasks");
+            }
             next.set_table(&table).await
         };
         if let Err(error) = ready.await {

@@ -274,6 +274,24 @@ impl Client {
         }
     }
 
+    /// Moves the UDP flows from one control socket to another, whose balancer must get its first table next.
+    ///
+    /// # Errors
+    ///
+    /// If a connection fails. A balancer of version 0.3 closes it.
+    pub async fn pass_flows(from: &Path, to: &Path) -> Result<(), ClientError> {
+        let (mut old, mut new) = (Self::connect(from).await?, Self::connect(to).await?);
+        while let Reply::Flows(labels) = old.call(Request::ReleaseFlows).await?
+            && !labels.is_empty()
+        {
+            let sockets = old.socket.descriptors(labels.len())?;
+            let sockets = sockets.into_iter().map(Arc::new).collect();
+            let request = Request::InheritFlows(labels);
+            new.call_with(request, sockets).await?;
+        }
+        Ok(())
+    }
+
     /// Sends data to the extension. Ask for the status first: only a balancer with an extension
     /// reports one, and an older balancer does not know this request.
     ///

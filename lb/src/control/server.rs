@@ -324,6 +324,20 @@ impl Conversation<'_> {
                 let sockets = self.socket.descriptors(addresses.len())?;
                 inherit(&addresses, sockets, service).await?
             }
+            Request::ReleaseFlows => {
+                let flows = service.balancer.udp().release(MAX_PER_FRAME).await;
+                let (labels, sockets): (_, Vec<_>) = flows.into_iter().flatten().unzip();
+                return Ok((
+                    Reply::Flows(labels),
+                    sockets.into_iter().map(Arc::new).collect(),
+                ));
+            }
+            Request::InheritFlows(labels) => {
+                let sockets = self.socket.descriptors(labels.len())?;
+                let flows = labels.into_iter().zip(sockets);
+                service.balancer.udp().inherited().extend(flows);
+                Reply::Inherited
+            }
             Request::Extend(_) | Request::ExtensionSockets | Request::InheritExtension { .. } => {
                 return self.extend(request).await;
             }

@@ -20,6 +20,7 @@ use crate::{
     settings::Settings,
     status::{Ack, RecentRequest, RequestQuery, Served, Status, Summary},
     table::Table,
+    udp::FlowLabel,
 };
 
 /// Protocol version of all messages in this module. Raise it when a message
@@ -64,6 +65,10 @@ pub(crate) enum Request {
     Inherit {
         addresses: Vec<SocketAddr>,
     },
+    /// Takes at most [`MAX_PER_FRAME`] UDP flows away from the balancer.
+    ReleaseFlows,
+    /// Hands over UDP flows, before the first table. The frame carries as many descriptors.
+    InheritFlows(Vec<FlowLabel>),
     /// Changes limits and the access log.
     Configure(Settings),
     /// Data for the extension, which decides what it means. Separate from the table, so that
@@ -125,6 +130,8 @@ pub(crate) enum Reply {
     Subscribed,
     /// The oldest of the requested sockets, at most [`MAX_PER_FRAME`].
     Sockets(Vec<SocketLabel>),
+    /// The flows whose sockets come with the frame.
+    Flows(Vec<FlowLabel>),
     Inherited,
     Configured,
     Extended,

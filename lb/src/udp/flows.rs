@@ -108,6 +108,14 @@ impl<C: Copy + Eq + Hash, F> Flows<C, F> {
         self.entries.remove(&id).map(|entry| entry.flow)
     }
 
+    /// Removes at most `limit` current flows.
+    pub(super) fn take(&mut self, limit: usize, is_wanted: impl Fn(&F) -> bool) -> Vec<F> {
+        let ids = self.current.values().copied();
+        let ids = ids.filter(|id| self.entries.get(id).is_some_and(|one| is_wanted(&one.flow)));
+        let ids: Vec<_> = ids.take(limit).collect();
+        ids.into_iter().filter_map(|id| self.remove(id)).collect()
+    }
+
     pub(super) fn remove_if(&mut self, ends: impl Fn(&F) -> bool) {
         self.remove_entries(|_, entry| ends(&entry.flow));
     }

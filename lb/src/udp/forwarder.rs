@@ -6,10 +6,10 @@ use std::{
     collections::HashMap,
     io,
     mem::MaybeUninit,
-    net::UdpSocket,
+    net::{SocketAddr, UdpSocket},
     os::fd::{AsFd, OwnedFd},
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use rustix::event::{
@@ -18,6 +18,7 @@ use rustix::event::{
 };
 
 use super::{
+    FlowLabel, HandedFlows,
     flows::{FlowId, Flows},
     socket::{self, Ends},
 };
@@ -25,7 +26,7 @@ use crate::{
     connection::{MAX_TRIES, Moved},
     engine::Listening,
     health::Outcome,
-    port::{Lease, Port},
+    port::{Affinity, Lease, Port, Visitor},
     room::Permit,
     select::EndpointKey,
     shared::Shared,
@@ -46,6 +47,9 @@ const MAX_KEPT: usize = 2048;
 /// Marks the tokens of published sockets. The other tokens are ids of flows.
 const PUBLISHED: u64 = 1 << 63;
 
+/// How long the published sockets are left to a successor that has taken the flows. It normally needs milliseconds.
+const HAND_OVER: Duration = Duration::from_secs(3);
+
 const BELL: u64 = u64::MAX;
 
 pub(super) struct Forwarder {
@@ -55,6 +59,8 @@ pub(super) struct Forwarder {
     published: HashMap<u32, Arc<Listening>>,
     flows: Flows<(u32, Ends), Flow>,
     swept_at: Instant,
+    /// Set while the published sockets are left to a successor.
+    resume_at: Option<Instant>,
     buffer: Vec<u8>,
 }
 
@@ -85,6 +91,7 @@ impl Forwarder {
             published: HashMap::new(),
             flows: Flows::new(),
             swept_at: Instant::now(),
+            resume_at: None,
             buffer: vec![0; BUFFER],
         };
         forwarder.watch(&forwarder.bell, BELL)?;
@@ -119,12 +126,58 @@ impl Forwarder {
         self.flows.retire_if(|_| true);
     }
 
+    /// Gives away at most `limit` flows. Their clients' datagrams wait in the published sockets for the successor.
+    pub(super) fn release(&mut self, limit: usize) -> HandedFlows {
+        self.resume_at = Some(Instant::now() + HAND_OVER);
+        for published in self.published.values() {
+            // It fails after the first call.
+            let _ = epoll::delete(&self.epoll, &published.socket);
+        }
+        // The tunnel to a private endpoint ends with this process.
+        let is_direct = |flow: &Flow| !flow.lease.endpoint().is_private;
+        let flows = self.flows.take(limit, is_direct);
+        let label = |flow: Flow| {
+            // Closing is not enough, because the successor gets a duplicate.
+            epoll::delete(&self.epoll, &flow.socket).ok()?;
+            let label = FlowLabel {
+                published: address_of(&flow.client.published)?,
+                ends: flow.client.ends,
+                endpoint: Affinity::to(flow.lease.endpoint(), None).endpoint,
+            };
+            Some((label, flow.socket.into()))
+        };
+        flows.into_iter().filter_map(label).collect()
+    }
+
+    /// Continues a flow of the predecessor. Returns `None` if its port or its endpoint is gone, or there is no room.
+    pub(super) fn adopt(&mut self, label: FlowLabel, socket: OwnedFd) -> Option<()> {
+        let (ends, endpoint, now) = (label.ends, label.endpoint, Instant::now());
+        let all = self.published.values();
+        let mut all = all.filter(|one| one.gate.port.listen().port == label.published.port());
+        let published = Arc::clone(all.find(|one| address_of(one) == Some(label.published))?);
+        let (port, cohort, round) = (&published.gate.port, 0, 0);
+        let visitor = Visitor { cohort, round };
+        let lease = port.choose_by(Affinity { endpoint, visitor })?;
+        let key = (published.id, ends);
+        let flow = Flow {
+            client: Client { published, ends },
+            socket: socket.into(),
+            lease,
+            first: None,
+            _permit: self.shared.room.take()?,
+        };
+        self.watch(&flow.socket, self.flows.next_id()).ok()?;
+        flow.lease.count_connected();
+        self.flows.insert(key, flow, now);
+        Some(())
+    }
+
     /// Waits for datagrams, and forwards some of them.
     pub(super) fn round(&mut self) {
         // Hosts are not found lost more often.
         let sweep_every = self.shared.timeouts.host_round;
         let patience = Timespec::try_from(sweep_every).ok();
-        let patience = patience.filter(|_| !self.flows.is_empty());
+        let patience = patience.filter(|_| !self.flows.is_empty() || self.resume_at.is_some());
         let mut events = [MaybeUninit::uninit(); BATCH];
         let Ok((events, _)) = epoll::wait(&self.epoll, &mut events, patience.as_ref()) else {
             // Only a signal can interrupt the call.
@@ -140,6 +193,11 @@ impl Forwarder {
             }
         }
         self.buffer = buffer;
+        if self.resume_at.take_if(|at| now >= *at).is_some() {
+            // Sockets are left only if no successor has taken over.
+            let sockets = std::mem::take(&mut self.published);
+            self.listen(sockets.into_values().collect());
+        }
         if now >= self.swept_at + sweep_every {
             self.swept_at = now;
             self.sweep(now);
@@ -313,6 +371,11 @@ impl Forwarder {
             })
             .collect()
     }
+}
+
+fn address_of(published: &Listening) -> Option<SocketAddr> {
+    let address = rustix::net::getsockname(&published.socket).ok()?;
+    address.try_into().ok()
 }
 
 impl Flow {

@@ -16,6 +16,7 @@ use nix::{
         setsockopt, sockopt,
     },
 };
+use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
 /// Bytes that wait in a published socket during a burst, or while no balancer runs. The kernel lowers it to
@@ -23,7 +24,7 @@ use socket2::{Domain, Socket, Type};
 const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// The two ends of a flow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Ends {
     pub(super) client: SocketAddr,
     /// The address of this machine that the client used.

@@ -8,7 +8,7 @@ use std::{
 
 use swarmlet_lb::{
     Config, Event,
-    control::Keeper,
+    control::{Client, Keeper},
     status::EndpointCondition,
     table::{Endpoint, Listener, Protocol},
 };
@@ -223,6 +223,52 @@ async fn a_successor_takes_over_tcp_and_udp_of_one_port() {
     let _echo = Echo::serve("a", server);
     assert_eq!(ask(&client, "2").await, "a2");
     assert_eq!(fetch(port).await.unwrap(), "tcp");
+    new.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flows_keep_their_endpoints_and_source_ports_in_a_successor() {
+    let (mut old, mut new) = (Mesh::start().await, Mesh::start().await);
+    let (port, servers) = (own_port(), [bound().await, bound().await]);
+    let [a, b] =
+        [0, 1].map(|index| ready(&index.to_string(), servers[index].local_addr().unwrap()));
+    let table = [udp(port, &[&a, &b])];
+    old.set(&table).await;
+    let arrival = async || {
+        tokio::select! {
+            (_, from) = receive(&servers[0]) => (0, from),
+            (_, from) = receive(&servers[1]) => (1, from),
+        }
+    };
+    let mut flows = Vec::new();
+    for _ in 0..5 {
+        let client = client((own_ip(), port)).await;
+        client.send(b"1").await.unwrap();
+        flows.push((client, soon("a datagram", arrival()).await));
+    }
+    let mut keeper = Keeper::new();
+    keeper.update(&mut old.client).await.unwrap();
+    keeper.hand_over(&mut new.client).await.unwrap();
+    let [first, second] = [&old, &new].map(|mesh| mesh.config.control.clone());
+    Client::pass_flows(&first, &second).await.unwrap();
+    // These wait in the sockets.
+    flows[0].0.send(b"2").await.unwrap();
+    for (_, (server, source)) in &flows {
+        servers[*server].send_to(b"push", source).await.unwrap();
+    }
+    new.set(&table).await;
+    assert_eq!(soon("a datagram", arrival()).await, flows[0].1);
+    for (client, way) in &flows {
+        assert_eq!(soon("the answer", receive(client)).await.0, "push");
+        client.send(b"3").await.unwrap();
+        assert_eq!(soon("a datagram", arrival()).await, *way);
+    }
+
+    // The successor of this balancer never gets a table.
+    Client::pass_flows(&second, &first).await.unwrap();
+    old.stop().await;
+    flows[0].0.send(b"4").await.unwrap();
+    soon("a datagram", arrival()).await;
     new.stop().await;
 }
 

@@ -1,4 +1,4 @@
-//! A published UDP port, through an update and a killed balancer.
+//! A published UDP port, through an update, a replaced balancer and a killed one.
 
 use std::{
     collections::BTreeSet,
@@ -64,7 +64,17 @@ fn no_datagram_is_lost_during_an_update() -> Result<()> {
     load.join().ok().context("the load has panicked")???;
     updated?;
 
-    let host = &cluster.hosts[1];
+    let (host, target) = (&cluster.hosts[1], cluster.targets(5300)[1]);
+    let clients = || (0..6).map(|_| client()).collect::<Result<Vec<_>>>();
+    let clients = cluster.hosts.client().thread(clients)?.join();
+    let clients = clients.ok().context("the client has panicked")???;
+    let before: Vec<_> = clients.iter().map(|one| ask(one, target)).collect();
+    host.swarmlet(&["lb", "restart"])?.success()?;
+    // In reverse, so that new turns cannot give the same tasks.
+    for (client, before) in clients.iter().zip(before).rev() {
+        ensure!(ask(client, target)? == before?, "a flow has moved");
+    }
+
     host.signal(host.balancer()?, Signal::KILL)?;
     all_answer(&cluster, "new")
 }
