@@ -443,17 +443,19 @@ impl Raft {
     /// Resolves with the reason once this replica has stopped permanently, because its storage failed or an entry
     /// could not be applied. Never resolves after [`Raft::shutdown`].
     pub async fn failed(&self) -> RaftError {
-        let mut metrics = self.inner.consensus.metrics();
-        loop {
-            let running = metrics.borrow_and_update().running_state.clone();
-            match running {
-                Err(Fatal::Stopped) => std::future::pending().await,
-                Err(fatal) => return failure(fatal),
-                Ok(()) => {}
-            }
-            if metrics.changed().await.is_err() {
-                std::future::pending().await
-            }
+        // This channel closes with the library's task. The full metrics would wake the caller for each message.
+        let mut roles = self.inner.consensus.server_metrics();
+        while roles.changed().await.is_ok() {}
+        let running = self
+            .inner
+            .consensus
+            .metrics()
+            .borrow()
+            .running_state
+            .clone();
+        match running {
+            Ok(()) | Err(Fatal::Stopped) => std::future::pending().await,
+            Err(fatal) => failure(fatal),
         }
     }
 
