@@ -10,7 +10,6 @@
 
 mod agent;
 mod alarm;
-mod beat;
 pub mod blobs;
 mod bound;
 mod bulk;

@@ -35,6 +35,7 @@ pub fn run(layout: Layout, settings: Settings, mode: Mode, socket: &Path) -> Res
     pid_file::write(&layout.daemon_pid(), std::process::id());
     files::raise_limit();
     core_dump::prevent();
+    swarmlet_proto::beat::start();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

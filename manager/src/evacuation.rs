@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarmlet_core::evacuation::{self, Failed, Step};
 use swarmlet_core::model::{NodeId, NoticeKind, Operation, OperationKind};
+use swarmlet_proto::beat;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +31,7 @@ pub(crate) async fn run(raft: Raft, volumes: Volumes, stop: CancellationToken) {
     let work = async {
         let (mut hosts, mut running) = (JoinSet::new(), BTreeMap::new());
         loop {
-            sleep(ROUND).await;
+            beat::next(ROUND).await;
             while hosts.try_join_next().is_some() {}
             running.retain(|_, task: &mut tokio::task::AbortHandle| !task.is_finished());
             let state = raft.state();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarmlet_aws::{Client, ClusterRecord};
 use swarmlet_core::model::NodeId;
 use swarmlet_core::notices;
+use swarmlet_proto::beat;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +37,7 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
 async fn publish(raft: &Raft, client: &Client) {
     let (mut published, mut at) = (None, Instant::now());
     loop {
-        sleep(ROUND).await;
+        beat::next(ROUND).await;
         let Some((name, record)) = ClusterRecord::of(&raft.state()).filter(|_| leads(raft)) else {
             published = None;
             continue;
@@ -62,7 +63,7 @@ async fn publish(raft: &Raft, client: &Client) {
 async fn find_terminated(raft: &Raft, client: &Client) {
     let mut paused: BTreeMap<NodeId, Instant> = BTreeMap::new();
     loop {
-        sleep(ROUND).await;
+        beat::next(ROUND).await;
         paused.retain(|_, until| *until > Instant::now());
         let state = raft.state();
         let down = state.nodes().filter(|node| {

@@ -11,7 +11,8 @@ use swarmlet_core::command::Command;
 use swarmlet_core::model::{Location, LostVolume, NodeId, NodeSpec, OperationKind};
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
-use tokio::time::{Instant, sleep};
+use swarmlet_proto::beat;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::leads;
@@ -102,7 +103,7 @@ impl Fetcher {
         let work = async {
             let mut leads_since = Instant::now();
             loop {
-                sleep(ROUND).await;
+                beat::next(ROUND).await;
                 if !leads(&self.raft) {
                     leads_since = Instant::now();
                 } else if leads_since.elapsed() >= RECONNECT_WITHIN {

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use swarmlet_proto::beat;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -42,7 +43,7 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
             }
             tokio::select! {
                 // Neither the time nor the voters are part of the state.
-                () = sleep(RETRY), if leads => {}
+                () = beat::next(RETRY), if leads => {}
                 changed = states.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
             }

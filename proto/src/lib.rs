@@ -12,12 +12,14 @@
 //! - [`blobs`] has the format of the layers of stored images, and the client that pushes them.
 //! - [`bridge`] has what agents and relays must agree on about networks of containers.
 //! - [`expelled`] tells a node that it no longer belongs to the cluster.
+//! - [`beat`] lets the periodic work of agent and manager share its wake-ups.
 //! - [`durable`] replaces files atomically, for this crate and for those that store more on a node.
 //! - [`format`](mod@format) says how these files name their format.
 //!
 //! This crate must not know what a call does: it contains no decisions, no state and no RPC implementations. It
 //! does not issue certificates either; the certificate authority of the managers does.
 
+pub mod beat;
 pub mod blobs;
 pub mod bridge;
 pub mod bulk;

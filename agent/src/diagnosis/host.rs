@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use swarmlet_core::diagnosis::{DescriptorUse, DiskSpace, Observation};
 use swarmlet_core::model::DiskUser;
+use swarmlet_proto::beat;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::Watched;
-use crate::beat;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// Interval of the checks. A runaway log can write a gigabyte in ten seconds.

@@ -26,6 +26,7 @@ use swarmlet_core::diagnosis::{self, Failing, Observation, Peer, ProbedPort};
 use swarmlet_core::model::{
     DiskUser, NodeId, NodeProblem, Place, Problem, ProblemKind, RuntimeKind,
 };
+use swarmlet_proto::beat;
 use swarmlet_proto::clock;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -35,7 +36,6 @@ use self::host::Host;
 pub(crate) use self::probe::answer;
 use self::targets::{Interest, TICK, Target, Targets};
 use crate::alarm::Alarms;
-use crate::beat;
 use crate::connection::Connection;
 use crate::runtime::Runtime;
 

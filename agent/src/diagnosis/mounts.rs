@@ -6,10 +6,10 @@ use std::time::Duration;
 use rustix::fs::StatVfsMountFlags;
 use swarmlet_core::diagnosis::{DiskSpace, is_full};
 use swarmlet_core::model::{DiskUser, NodeId};
+use swarmlet_proto::beat;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::beat;
 use crate::runtime::Runtime;
 use crate::runtime::volume::WrittenMount;
 

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swarmlet_core::model::{ContainerStatus, Probed, TaskId};
+use swarmlet_proto::beat;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -17,7 +18,6 @@ use super::pace::Pace;
 use super::reach::{Prober, Target};
 use super::sockets::{self, Socket, Sockets};
 use crate::alarm::{Alarm, Duty};
-use crate::beat;
 
 /// A task reports no more ports. With more, all ports count as open.
 const MAX_PORTS: usize = 64;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarmlet_core::model::{RequestTotals, TaskId};
-use swarmlet_proto::v1;
+use swarmlet_proto::{beat, v1};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -43,7 +43,7 @@ pub(super) async fn send_requests(
                 }
             }
         }
-        sleep(FAST).await;
+        beat::next(FAST).await;
         let is_fast = changed_at.elapsed() < FAST_FOR;
         let has_changed = async {
             let changed = reports.wait_for(|report| report.version != version);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarmlet_core::autoscale;
 use swarmlet_core::model::RuntimeKind;
 use swarmlet_core::usage::Traffic;
-use swarmlet_proto::{clock, v1};
+use swarmlet_proto::{beat, clock, v1};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +15,6 @@ use tonic::Streaming;
 
 use super::Session;
 use super::link::{Link, SessionError, part};
-use crate::beat;
 use crate::host_use::Meter;
 use crate::routing::SinkReport;
 use crate::task_use::Readings;

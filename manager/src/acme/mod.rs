@@ -17,8 +17,8 @@ use swarmlet_core::certificates;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::AcmeAuthority;
 use swarmlet_core::state::State;
+use swarmlet_proto::beat;
 use tokio::task::{Id, JoinSet};
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::volatile::VolatileState;
@@ -60,7 +60,7 @@ async fn lead(raft: &Raft, volatile: &Arc<VolatileState>) {
     let mut jobs = JoinSet::new();
     let mut busy: HashMap<Id, String> = HashMap::new();
     loop {
-        sleep(ROUND).await;
+        beat::next(ROUND).await;
         while let Some(ended) = jobs.try_join_next_with_id() {
             busy.remove(&ended.map_or_else(|panic| panic.id(), |(id, ())| id));
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use swarmlet_core::hosts::{self, HostGroup};
 use swarmlet_core::model::HostPhase;
-use tokio::time::{Instant, sleep};
+use swarmlet_proto::beat;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -37,7 +38,7 @@ pub(crate) async fn run(raft: Raft, volatile: Arc<VolatileState>, stop: Cancella
 async fn follow(raft: &Raft, volatile: &VolatileState) {
     let (mut handled, mut due, mut failures) = (None, Instant::now(), 0);
     loop {
-        sleep(ROUND).await;
+        beat::next(ROUND).await;
         let state = raft.state();
         if hosts::mode(&state).is_none() || !leads(raft) {
             volatile.set_group(None, None);

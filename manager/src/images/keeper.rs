@@ -8,9 +8,10 @@ use std::time::Duration;
 use swarmlet_core::images;
 use swarmlet_core::model::{Digest, NodeId};
 use swarmlet_core::state::State;
+use swarmlet_proto::beat;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::blob_request::Kind;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ImageStore, Result};
@@ -90,7 +91,7 @@ impl ImageStore {
             // The last blob may go just before an election, and the next leader must still remove its files.
             let mut was_in_use = false;
             loop {
-                sleep(ROUND).await;
+                beat::next(ROUND).await;
                 let (state, leadership) = (self.raft.state(), self.raft.watch_leadership());
                 let leads = leadership.borrow().is_self;
                 was_in_use = was_in_use || images::is_in_use(&state);

@@ -10,10 +10,11 @@ use swarmlet_aws::store::Store;
 use swarmlet_core::images::{self, backups};
 use swarmlet_core::model::{Blob, BlobCopy, Digest, Location, OperationKind, SavedBlobs};
 use swarmlet_core::state::State;
+use swarmlet_proto::beat;
 use swarmlet_proto::blobs::encode;
 use swarmlet_proto::bulk::Link;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::ImageStore;
@@ -97,7 +98,7 @@ impl ImageStore {
             loop {
                 let state = self.raft.state();
                 let Some(blob) = self.next_return(&state) else {
-                    sleep(ROUND).await;
+                    beat::next(ROUND).await;
                     continue;
                 };
                 if let Err(error) =

@@ -43,7 +43,7 @@ pub(crate) mod volatile;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use swarmlet_core::apply::Rejection;
@@ -54,6 +54,7 @@ use swarmlet_core::model::{Node, Problem};
 use swarmlet_core::round::{Heard, Rounds};
 use swarmlet_core::schema::Feature;
 use swarmlet_core::state::State;
+use swarmlet_proto::beat;
 
 use crate::raft::{ProposeError, Raft};
 use crate::{propose, random};
@@ -127,17 +128,18 @@ async fn lead(raft: &Raft, volatile: &VolatileState, features: &'static [Feature
         let decisions = rounds.decide(&state, heard, now, random::seed().unwrap_or(now.0));
         if decisions.is_empty() {
             back_off.reset();
-            let idle = async {
+            let wait = rounds.deadline().map_or(Duration::MAX, |at| at.since(now));
+            let event = async {
                 tokio::select! {
                     // An error means that Raft has stopped. Leadership ends with it.
                     _ = states.changed() => {}
                     () = volatile.changed() => {}
+                    () = sleep(wait), if wait < 2 * MAX_WAIT => {}
                 }
+                sleep(MIN_PAUSE).await;
             };
-            let wait = rounds.deadline().map_or(MAX_WAIT, |at| at.since(now));
             // This wait usually ends by its timeout.
-            let _ = timeout(wait.min(MAX_WAIT), idle).await;
-            sleep(MIN_PAUSE).await;
+            let _ = timeout_at(beat::next(MAX_WAIT).deadline(), event).await;
             continue;
         }
         match propose(raft, &state, decisions).await {

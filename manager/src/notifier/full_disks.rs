@@ -2,7 +2,7 @@
 
 use swarmlet_core::model::Notifier;
 use swarmlet_core::notifications::{self, WriteStatus};
-use tokio::time::sleep;
+use swarmlet_proto::beat;
 
 use super::{ROUND, post};
 use crate::raft::Raft;
@@ -11,7 +11,7 @@ use crate::raft::Raft;
 pub(super) async fn run(raft: &Raft) {
     let (mut unstored, mut last) = (Notifier::default(), WriteStatus::Unclear);
     loop {
-        sleep(ROUND).await;
+        beat::next(ROUND).await;
         let (state, now) = (raft.state(), raft.now());
         let url = state
             .notifier()

@@ -16,7 +16,8 @@ use swarmlet_core::model::{Content, Notifier, OperationKind, Version};
 use swarmlet_core::notifications::{self, LOOK_BACK, Message};
 use swarmlet_core::state::State;
 use swarmlet_http_client::HttpClient;
-use tokio::time::{Instant, sleep};
+use swarmlet_proto::beat;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::leads;
@@ -42,7 +43,7 @@ pub(crate) async fn run(raft: Raft, stop: CancellationToken) {
         // It reads the host's trusted roots only once.
         let client = HttpClient::default();
         loop {
-            sleep(ROUND).await;
+            beat::next(ROUND).await;
             let state = raft.state();
             let notifier = state.notifier().filter(|_| leads(&raft));
             // A cluster that cannot write heals nothing, so the receiver must raise its alarm.

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use swarmlet_core::disk_space::{FOLLOWER_FLOOR_BYTES, LEADER_FLOOR_BYTES};
-use tokio::time::MissedTickBehavior;
+use swarmlet_proto::beat;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ProposeError;
@@ -118,16 +118,10 @@ impl FreeSpace {
 }
 
 async fn regular_looks(space: Arc<FreeSpace>, stop: CancellationToken) {
-    let mut clock = tokio::time::interval(INTERVAL);
-    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = clock.tick() => {
-                space.look().await;
-                space.keep_reserve().await;
-            }
-        }
+    while !stop.is_cancelled() {
+        space.look().await;
+        space.keep_reserve().await;
+        stop.run_until_cancelled(beat::next(INTERVAL)).await;
     }
 }
 

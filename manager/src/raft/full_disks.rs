@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swarmlet_core::disk_space::{self, FOLLOWER_FLOOR_BYTES, FullDisks, Lead};
+use swarmlet_proto::beat;
 use tokio::time::{sleep, timeout};
 
 use super::Raft;
@@ -11,7 +12,7 @@ use super::error::ProposeError;
 use super::leadership::{DEADLINE, Office};
 
 /// Time between two decisions. Reports of free space arrive with each heartbeat.
-const INTERVAL: Duration = Duration::from_millis(150);
+const INTERVAL: Duration = Duration::from_millis(125);
 
 /// Pause after a failed hand-over. Each attempt may interrupt the heartbeats.
 const RETRY: Duration = Duration::from_secs(1);
@@ -44,7 +45,7 @@ impl Raft {
     /// Watches the disks. Never returns.
     pub(super) async fn watch_disks(self) {
         loop {
-            sleep(INTERVAL).await;
+            beat::next(INTERVAL).await;
             let (sender, now) = (&self.inner.left_behind, self.is_left_behind());
             sender.send_if_modified(|before| std::mem::replace(before, now) != now);
             match self.judge_disks() {

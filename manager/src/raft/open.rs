@@ -141,15 +141,15 @@ impl Raft {
         tokio::spawn(inner.marks.clone().run(stop()));
         let incarnation = Arc::clone(&inner.incarnation);
         tokio::spawn(end_of_part(incarnation, inner.consensus.clone(), stop()));
-        let (watched, heartbeat) = (Arc::clone(&inner.liveness), config.heartbeat);
-        let timers = async move { watched.slack.watch(heartbeat).await };
-        tokio::spawn(stop().run_until_cancelled_owned(timers));
-        tokio::spawn(stop().run_until_cancelled_owned(self.clone().watch_disks()));
+        // Two tasks on the same beat would wake a second thread.
+        let (watched, disks) = (Arc::clone(&inner.liveness), self.clone().watch_disks());
+        let both = async move { tokio::join!(watched.slack.watch(), disks) };
+        tokio::spawn(stop().run_until_cancelled_owned(both));
         let follow = Follow {
             raft: inner.consensus.clone(),
             liveness: Arc::clone(&inner.liveness),
             voter: inner.voter.clone(),
-            heartbeat,
+            heartbeat: config.heartbeat,
             patience: config.election.1,
         };
         tokio::spawn(leadership::follow(follow, leadership, stop()));

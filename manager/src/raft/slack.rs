@@ -8,10 +8,14 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarmlet_proto::beat;
 use tokio::time::Instant;
 
 /// The default limits leave room for this delay.
 const USUAL: Duration = Duration::from_millis(100);
+
+/// A stall is measured up to this much too short.
+const WATCH_EVERY: Duration = Duration::from_millis(125);
 
 /// A longer delay is an outage.
 const OUTAGE: Duration = Duration::from_secs(4);
@@ -62,10 +66,11 @@ impl Slack {
     }
 
     /// Watches how late timers are. It waits for nothing else: a leader with a slow disk should be replaced.
-    pub(crate) async fn watch(&self, interval: Duration) {
+    pub(crate) async fn watch(&self) {
         loop {
-            let due = Instant::now() + interval;
-            tokio::time::sleep_until(due).await;
+            let timer = beat::next(WATCH_EVERY);
+            let due = timer.deadline();
+            timer.await;
             self.note_timer(due);
         }
     }

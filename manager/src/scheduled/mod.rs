@@ -12,7 +12,8 @@ use swarmlet_aws::store::Store;
 use swarmlet_core::backup_schedule::{Due, due};
 use swarmlet_core::model::{BackupSchedule, OperationKind, Timestamp};
 use swarmlet_core::state::State;
-use tokio::time::{Instant, sleep, timeout};
+use swarmlet_proto::beat;
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -47,7 +48,8 @@ pub(crate) async fn run(
         let mut checked: Option<(Instant, Option<u32>)> = None;
         loop {
             let mut waiting = Vec::new();
-            if timeout(ROUND, requests.0.recv_many(&mut waiting, usize::MAX)).await == Ok(0) {
+            let end = beat::next(ROUND).deadline();
+            if timeout_at(end, requests.0.recv_many(&mut waiting, usize::MAX)).await == Ok(0) {
                 return;
             }
             let (state, now) = (raft.state(), raft.now());
