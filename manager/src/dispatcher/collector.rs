@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use swarmlet_core::model::NodeId;
@@ -184,10 +184,15 @@ pub(crate) async fn run(
     let mut leadership = raft.watch_leadership();
     let work = async {
         let mut known: Option<(u64, Option<u64>)> = None;
+        let mut not_before = Instant::now();
         loop {
             tokio::select! {
                 () = collector.shared.filled.notified() => {}
                 changed = leadership.changed() => if changed.is_err() { return },
+            }
+            // A pause after the delivery would wake the process once more for each heartbeat.
+            if Instant::now() < not_before {
+                sleep_until(not_before).await;
             }
             let now = *leadership.borrow_and_update();
             let current = (now.term, now.leader.as_ref().map(|leader| leader.raft_id));
@@ -199,7 +204,7 @@ pub(crate) async fn run(
             if !deliver(&collector, &now, &intake, &dialer).await {
                 sleep(RETRY).await;
             }
-            sleep(INTERVAL).await;
+            not_before = Instant::now() + INTERVAL;
         }
     };
     tokio::select! {

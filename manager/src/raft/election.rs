@@ -170,7 +170,10 @@ impl Election {
     async fn watch(&self) -> Fatal<u64> {
         let mut random = Random::new(self.seed);
         let mut not_before = Instant::now();
+        let mut roles = self.voter.consensus.server_metrics();
         loop {
+            // If the library has stopped, the round finds out why.
+            let _ = roles.wait_for(|now| now.state != ServerState::Leader).await;
             let pause = self.draw(&mut random);
             let round = async {
                 let wake = self.due(pause).await?.min(Instant::now() + REVIEW);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::election::Voter;
@@ -128,36 +128,37 @@ pub(crate) struct Follow {
     pub(crate) raft: Consensus,
     pub(crate) liveness: Arc<PeerLiveness>,
     pub(crate) voter: Voter,
-    /// Interval of the leader's heartbeats.
-    pub(crate) heartbeat: Duration,
     /// After this much silence, a leader no longer counts as known.
     pub(crate) patience: Duration,
 }
 
 /// Keeps `leadership` up to date until `stop` is cancelled or the replica ends. The last value names no leader.
 ///
-/// The library reports elections, but not that other managers have become silent. So this function also checks
-/// periodically. This applies to followers, too: a follower starts an election only if it can win, so it may stay in
-/// the term of a leader that it no longer hears.
+/// The library reports elections, but not that other managers have become silent. So this function checks whenever
+/// the library sends its metrics, which it does at each of its ticks. This applies to followers, too: a follower starts
+/// an election only if it can win, so it may stay in the term of a leader that it no longer hears.
 pub(crate) async fn follow(
     this: Follow,
     leadership_out: watch::Sender<Leadership>,
     stop: CancellationToken,
 ) {
     let mut metrics = this.raft.metrics();
-    let mut clock = tokio::time::interval(this.heartbeat);
-    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    metrics.mark_changed();
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
             changed = metrics.changed() => if changed.is_err() {
                 break;
             },
-            _ = clock.tick() => {}
         }
-        let Ok(silence) = this.voter.silence().await else {
-            break;
-        };
+        // The question costs the library a step, and a leader waits for no other.
+        let mut silence = Some(Duration::ZERO);
+        if metrics.borrow().state != ServerState::Leader {
+            let Ok(answer) = this.voter.silence().await else {
+                break;
+            };
+            silence = answer;
+        }
         let mut now = leadership(&metrics.borrow_and_update(), &this.liveness);
         if !now.is_self
             && silence.is_none_or(|silence| silence > this.patience + this.liveness.slack.get())

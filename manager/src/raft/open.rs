@@ -149,7 +149,6 @@ impl Raft {
             raft: inner.consensus.clone(),
             liveness: Arc::clone(&inner.liveness),
             voter: inner.voter.clone(),
-            heartbeat: config.heartbeat,
             patience: config.election.1,
         };
         tokio::spawn(leadership::follow(follow, leadership, stop()));

@@ -31,6 +31,9 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than the lease of an operation on volumes, which decides whether its manager is lost.
 const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// With so long a timeout, more pings would only wake idle managers.
+const BULK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Creates a channel to the node at an address. The node must have the expected role.
 ///
 /// The channel connects at the first call, and again after each loss. Every connection uses the current identity.
@@ -45,7 +48,9 @@ pub fn channel(address: SocketAddr, identities: &IdentityStore, expected: Role) 
 /// writes gigabytes can stall for seconds, and a lost connection loses all progress.
 #[must_use]
 pub fn bulk_channel(address: SocketAddr, identities: &IdentityStore) -> Channel {
-    let patient = endpoint().keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
+    let patient = endpoint()
+        .http2_keep_alive_interval(BULK_KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
     connect(patient, address, identities, Role::Manager)
 }
 
