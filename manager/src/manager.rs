@@ -22,7 +22,6 @@ use swarmlet_proto::v1::bulk_server::BulkServer;
 use swarmlet_proto::v1::ca_server::CaServer;
 use swarmlet_proto::v1::cleanup_server::CleanupServer;
 use swarmlet_proto::v1::control_server::ControlServer;
-use swarmlet_proto::v1::dispatcher_server::DispatcherServer;
 use swarmlet_proto::v1::events_server::EventsServer;
 use swarmlet_proto::v1::exec_server::ExecServer;
 use swarmlet_proto::v1::images_server::ImagesServer;
@@ -329,7 +328,6 @@ impl Manager {
                 inner.destination_checks.clone(),
             )))
             .add_service(RestoresServer::new(self.restores()))
-            .add_service(DispatcherServer::new(dispatcher))
             .add_service(TaskRolesServer::new(TaskRolesService(inner.raft.clone())))
             .add_service(CleanupServer::new(CleanupService(inner.raft.clone())))
             .add_service(NoticesServer::new(NoticesService(inner.raft.clone())))
@@ -360,6 +358,7 @@ impl Manager {
             .add_service(self.control_server());
         routes
             .into_axum_router()
+            .route(DispatcherService::PATH, dispatcher.into_route())
             .layer(from_fn_with_state(self.forwarder(), forward::forward))
             .into()
     }

@@ -15,6 +15,7 @@ use swarmlet_core::model::{Timestamp, Version};
 use swarmlet_core::state::State;
 use swarmlet_proto::v1;
 
+use super::encoded::Encoded;
 use super::kernel_key;
 use crate::raft::Raft;
 
@@ -36,7 +37,7 @@ const MAX_PROBLEMS: usize = 100;
 #[derive(Clone, Default)]
 pub(super) struct Common {
     /// The endpoint table. Its version is the version of the last state that changed it.
-    pub(super) table: Arc<v1::EndpointTable>,
+    pub(super) table: Arc<Encoded>,
     /// The size of the table, times the nodes.
     pub(super) table_bytes: usize,
     pub(super) managers: Arc<v1::ManagerList>,
@@ -135,7 +136,7 @@ impl Deriving {
             ..endpoints::derive(state)
         };
         if !matches!(&self.table, Some(last) if is_same(last, &table)) {
-            common.table = Arc::new((&table).into());
+            common.table = Arc::new(v1::manager_message::Kind::Table((&table).into()).into());
             common.table_bytes = common.table.encoded_len() * state.nodes().count();
             self.table = Some(table);
             changed = true;

@@ -7,6 +7,7 @@
 
 mod assignments;
 pub(crate) mod collector;
+mod encoded;
 pub(crate) mod feed;
 mod kernel_key;
 mod leader_probe;
@@ -15,26 +16,28 @@ mod told;
 mod withheld;
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::future::{Ready, ready};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures_util::Stream;
+use axum::routing::{MethodRouter, post};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::server::{Grpc, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
 
 use swarmlet_core::model::NodeId;
 use swarmlet_proto::convert::LenientReader;
 use swarmlet_proto::identity::PeerIdentity;
 use swarmlet_proto::transport::Caller;
 use swarmlet_proto::v1;
-use swarmlet_proto::v1::dispatcher_server::Dispatcher;
 
 use crate::dialer::Dialer;
 use crate::leader::reports::Intake;
 use crate::raft::Raft;
 use collector::Collector;
+use encoded::Encoded;
 use feed::Feed;
 use session::Session;
 
@@ -53,14 +56,34 @@ pub(crate) struct DispatcherService {
     pub(crate) stop: CancellationToken,
 }
 
-#[tonic::async_trait]
-impl Dispatcher for DispatcherService {
-    type SessionStream = Pin<Box<dyn Stream<Item = Result<v1::ManagerMessage, Status>> + Send>>;
+type SessionStream = ReceiverStream<Result<Encoded, Status>>;
 
-    async fn session(
+impl StreamingService<v1::AgentMessage> for DispatcherService {
+    type Response = Encoded;
+    type ResponseStream = SessionStream;
+    type Future = Ready<Result<Response<SessionStream>, Status>>;
+
+    fn call(&mut self, request: Request<Streaming<v1::AgentMessage>>) -> Self::Future {
+        ready(self.session(request))
+    }
+}
+
+impl DispatcherService {
+    pub(crate) const PATH: &str = "/swarmlet.v1.Dispatcher/Session";
+
+    /// Replaces the generated server, which would encode the table for each session.
+    pub(crate) fn into_route(self) -> MethodRouter {
+        post(move |request: axum::extract::Request| async move {
+            Grpc::new(ProstCodec::default())
+                .streaming(self, request)
+                .await
+        })
+    }
+
+    fn session(
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    ) -> Result<Response<SessionStream>, Status> {
         let peer = request
             .extensions()
             .get::<PeerIdentity>()
@@ -83,7 +106,7 @@ impl Dispatcher for DispatcherService {
         let inbound = request.into_inner();
         let (sessions, stop) = (self.sessions.clone(), self.stop.clone());
         tokio::spawn(async move { session.run(inbound, &sessions, stop).await });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+        Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }
 
@@ -107,7 +130,7 @@ struct Live {
 }
 
 /// The channel to an agent.
-type Outbound = mpsc::Sender<Result<v1::ManagerMessage, Status>>;
+type Outbound = mpsc::Sender<Result<Encoded, Status>>;
 
 /// A session's entry among the live sessions. Dropping it removes the entry.
 pub(crate) struct Place {
@@ -150,7 +173,7 @@ impl Sessions {
             let table = self.lock();
             table.live.get(node).and_then(|live| live.outbound.clone())
         };
-        outbound.is_some_and(|outbound| outbound.try_send(Ok(message)).is_ok())
+        outbound.is_some_and(|outbound| outbound.try_send(Ok(message.into())).is_ok())
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Table> {

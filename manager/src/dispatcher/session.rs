@@ -22,6 +22,7 @@ use swarmlet_proto::v1::agent_message::Kind as From;
 use swarmlet_proto::v1::manager_message::Kind as To;
 
 use super::collector::Collector;
+use super::encoded::Encoded;
 use super::feed::Feed;
 use super::told::{Told, removed};
 use super::withheld::Withheld;
@@ -69,7 +70,7 @@ pub(crate) struct Session {
     pub(crate) intake: Intake,
     /// The host from which the session comes.
     pub(crate) address: IpAddr,
-    pub(crate) outbound: mpsc::Sender<Result<v1::ManagerMessage, Status>>,
+    pub(crate) outbound: mpsc::Sender<Result<Encoded, Status>>,
     /// Decodes leniently, because the node may run another version.
     pub(crate) reader: LenientReader,
 }
@@ -304,7 +305,7 @@ impl Session {
         // In this order, a removed node never gets the key that its removal has made.
         let common = feed.borrow_and_update().clone();
         let state = states.borrow_and_update().clone();
-        self.send(To::Welcome(self.welcome(&state, confirmed)?))
+        self.send(To::Welcome(self.welcome(&state, confirmed)?).into())
             .await?;
         let (mut told, messages) = Told::first(&state, common, &self.node)?;
         for message in messages {
@@ -350,8 +351,7 @@ impl Session {
         })
     }
 
-    async fn send(&self, kind: To) -> Result<(), Status> {
-        let message = v1::ManagerMessage { kind: Some(kind) };
+    async fn send(&self, message: Encoded) -> Result<(), Status> {
         self.outbound
             .send(Ok(message))
             .await

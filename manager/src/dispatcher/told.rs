@@ -14,6 +14,7 @@ use swarmlet_proto::v1::manager_message::Kind as To;
 use tonic::Status;
 
 use super::assignments::Sent;
+use super::encoded::Encoded;
 use super::feed::Common;
 
 /// What one agent has been sent.
@@ -35,15 +36,15 @@ impl Told {
         state: &State,
         common: Common,
         node: &NodeId,
-    ) -> Result<(Self, Vec<To>), Status> {
+    ) -> Result<(Self, Vec<Encoded>), Status> {
         let itself = state.node(node).ok_or_else(|| removed(node))?;
         let mut sent = Sent::default();
         let mut messages = vec![
-            To::Assignments(sent.complete(state, node)),
-            To::Table((*common.table).clone()),
-            To::Managers((*common.managers).clone()),
-            To::Peers(others(&common.peers, node)),
-            To::Problems((*common.problems).clone()),
+            To::Assignments(sent.complete(state, node)).into(),
+            (*common.table).clone(),
+            To::Managers((*common.managers).clone()).into(),
+            To::Peers(others(&common.peers, node)).into(),
+            To::Problems((*common.problems).clone()).into(),
         ];
         let mut told = Self {
             node: node.clone(),
@@ -59,7 +60,7 @@ impl Told {
     }
 
     /// Returns what has changed for this node; empty for nearly all changes.
-    pub(super) fn news(&mut self, state: &State, common: &Common) -> Result<Vec<To>, Status> {
+    pub(super) fn news(&mut self, state: &State, common: &Common) -> Result<Vec<Encoded>, Status> {
         let mut news = Vec::new();
         let node = state.node(&self.node).ok_or_else(|| removed(&self.node))?;
         if node.version != self.spec_of {
@@ -67,34 +68,34 @@ impl Told {
             let spec = Some(v1::NodeSpec::from(&node.spec));
             if spec != self.spec {
                 self.spec.clone_from(&spec);
-                news.extend(spec.map(To::Spec));
+                news.extend(spec.map(To::Spec).map(Encoded::from));
             }
         }
         let tasks = state.mark_on(&self.node);
         if tasks != self.tasks {
             self.tasks = tasks;
             let changes = self.sent.changes(state, &self.node);
-            news.extend(changes.into_iter().map(To::Assignments));
+            news.extend(changes.into_iter().map(To::Assignments).map(Encoded::from));
         }
         news.extend(self.volume_news(state));
         let before = std::mem::replace(&mut self.common, common.clone());
         if !Arc::ptr_eq(&before.table, &common.table) {
-            news.push(To::Table((*common.table).clone()));
+            news.push((*common.table).clone());
         }
         if !Arc::ptr_eq(&before.managers, &common.managers) {
-            news.push(To::Managers((*common.managers).clone()));
+            news.push(To::Managers((*common.managers).clone()).into());
         }
         if !Arc::ptr_eq(&before.peers, &common.peers) {
-            news.push(To::Peers(others(&common.peers, &self.node)));
+            news.push(To::Peers(others(&common.peers, &self.node)).into());
         }
         if !Arc::ptr_eq(&before.problems, &common.problems) {
-            news.push(To::Problems((*common.problems).clone()));
+            news.push(To::Problems((*common.problems).clone()).into());
         }
         Ok(news)
     }
 
     /// The volumes that the node is to remove or to stamp, if they have changed.
-    fn volume_news(&mut self, state: &State) -> Option<To> {
+    fn volume_news(&mut self, state: &State) -> Option<Encoded> {
         let pending = state.node_volumes(&self.node)?.pending_removals();
         let stamps = swarmlet_core::volumes::stamps_due(state, &self.node);
         let wanted = v1::VolumeRemovals {
@@ -103,7 +104,7 @@ impl Told {
         };
         (wanted != self.volumes).then(|| {
             self.volumes.clone_from(&wanted);
-            To::VolumeRemovals(wanted)
+            To::VolumeRemovals(wanted).into()
         })
     }
 }

@@ -1,3 +1,4 @@
+use prost::Message as _;
 use swarmlet_core::command::Command;
 use swarmlet_core::model::{NetworkId, NetworkSpec};
 
@@ -6,6 +7,19 @@ use crate::crowd::{after, crowd, lose, node_id, stop};
 use crate::dispatcher::feed::Deriving;
 
 const NODES: u32 = 50;
+
+/// What an agent reads.
+fn decode(message: &Encoded) -> To {
+    let message = v1::ManagerMessage::decode(&*message.encode_to_vec());
+    message.unwrap().kind.unwrap()
+}
+
+fn table(common: &Common) -> v1::EndpointTable {
+    let To::Table(table) = decode(&common.table) else {
+        panic!("no table");
+    };
+    table
+}
 
 /// A manager with a session for each node.
 struct Sessions {
@@ -22,6 +36,7 @@ impl Sessions {
         assert!(deriving.update(&mut common, &state));
         let told = (1..=NODES).map(|number| {
             let (told, first) = Told::first(&state, common.clone(), &node_id(number)).unwrap();
+            let first = Vec::from_iter(first.iter().map(decode));
             let [To::Assignments(tasks), _, _, To::Peers(peers), _] = &first[..] else {
                 panic!("{first:?}");
             };
@@ -46,7 +61,7 @@ impl Sessions {
             // A session that looks at its tasks now sees all of them as new.
             told.sent = Sent::default();
             let news = told.news(&self.state, &self.common).unwrap();
-            messages.extend(news.into_iter().map(|message| (number, message)));
+            messages.extend(news.iter().map(|message| (number, decode(message))));
         }
         messages
     }
@@ -55,7 +70,7 @@ impl Sessions {
 #[test]
 fn the_table_has_the_key_of_the_kernel_path_and_does_not_show_it() {
     let sessions = Sessions::new();
-    let table = &sessions.common.table;
+    let table = table(&sessions.common);
     let key = crate::dispatcher::kernel_key::of(&sessions.state).unwrap();
     assert_eq!(table.kernel_key.as_ref().unwrap().data, key.0);
     assert!(format!("{table:?}").contains("KernelKey(…)"));
@@ -104,7 +119,10 @@ fn what_all_nodes_are_told_is_made_once() {
     sessions.told.pop();
     let messages = sessions.messages(removed);
     assert_eq!(messages.len(), 2 * (NODES as usize - 1));
-    assert_ne!(before.table.kernel_key, sessions.common.table.kernel_key);
+    assert_ne!(
+        table(&before).kernel_key,
+        table(&sessions.common).kernel_key
+    );
     for (_, message) in messages {
         assert!(
             matches!(message, To::Peers(_) | To::Table(_)),
