@@ -30,6 +30,9 @@ const TABLE_BYTES_PER_MS: usize = 4_000;
 /// A shorter period would save nothing. The longest is well below the time for which a drain waits for the balancers.
 const PERIODS_MS: RangeInclusive<u64> = 128..=2048;
 
+/// A new session waits for the next derivation.
+const DERIVATIONS_PER_PERIOD: u64 = 8;
+
 /// Maximum number of problems sent to a node. They are shown to people.
 const MAX_PROBLEMS: usize = 100;
 
@@ -50,12 +53,19 @@ impl Common {
     /// How long news must wait. In a large cluster, all managers send them at the same moments of the cluster's clock:
     /// nodes with different tables may refuse each other's connections.
     pub(super) fn until_due(&self, now: Timestamp) -> Duration {
+        let left_ms = self.period_ms().map(|period| period - now.0 % period);
+        Duration::from_millis(left_ms.unwrap_or(0))
+    }
+
+    /// The pause until the next derivation. Sessions that wait for their period would skip most tables.
+    fn pause(&self, now: Timestamp) -> Duration {
+        let longest = Duration::from_millis(self.period_ms().unwrap_or(0) / DERIVATIONS_PER_PERIOD);
+        self.until_due(now).min(longest).max(INTERVAL)
+    }
+
+    fn period_ms(&self) -> Option<u64> {
         let period_ms = (self.table_bytes / TABLE_BYTES_PER_MS).next_power_of_two() as u64;
-        if period_ms < *PERIODS_MS.start() {
-            return Duration::ZERO;
-        }
-        let period_ms = period_ms.min(*PERIODS_MS.end());
-        Duration::from_millis(period_ms - now.0 % period_ms)
+        (period_ms >= *PERIODS_MS.start()).then(|| period_ms.min(*PERIODS_MS.end()))
     }
 }
 
@@ -107,7 +117,8 @@ pub(crate) async fn run(feed: Feed, raft: Raft, stop: CancellationToken) {
                 feed.shared.common.send_replace(common);
             }
             feed.shared.checked.send_replace(state.version());
-            sleep(INTERVAL).await;
+            let pause = feed.shared.common.borrow().pause(raft.now());
+            sleep(pause).await;
             if states.changed().await.is_err() {
                 return;
             }
@@ -214,5 +225,21 @@ mod tests {
         assert_eq!(check(250_000, 7), 0);
         assert_eq!([check(3_000_000, 24), check(3_100_000, 1000)], [1000, 24]);
         assert_eq!(check(900_000_000, 48), 2000);
+    }
+
+    #[test]
+    fn large_tables_are_derived_less_often_but_when_they_are_due() {
+        let check = |table_bytes, now| {
+            let common = Common {
+                table_bytes,
+                ..Common::default()
+            };
+            common.pause(Timestamp(now)).as_millis()
+        };
+        assert_eq!(check(250_000, 7), 20);
+        assert_eq!(
+            [0, 1948, 2047].map(|now| check(9_000_000, now)),
+            [256, 100, 20]
+        );
     }
 }
