@@ -252,6 +252,10 @@ impl Election {
         if now.vote != before.vote || now.silence < waited {
             return Ok(());
         }
+        // After a stall, this task may have run before the timer that measures it.
+        if self.due(Duration::ZERO).await? > Instant::now() {
+            return Ok(());
+        }
         tracing::info!("the leader is silent, and a quorum would vote for this manager");
         if !self.voter.slack().get().is_zero() {
             let vote = Vote::new(before.vote.leader_id().term + 1, self.raft_id);
