@@ -33,8 +33,8 @@ const PERIODS_MS: RangeInclusive<u64> = 128..=2048;
 /// From this size of all tables together, a change gives the nodes enough work to stall a leader that shares processors with them.
 const HEAVY_TABLE_BYTES: usize = 1_000_000;
 
-/// A new session waits for the next derivation.
-const DERIVATIONS_PER_PERIOD: u64 = 8;
+/// Divides the period into the longest pause. A new session waits for the next derivation.
+const PAUSES_PER_PERIOD: u64 = 8;
 
 /// Maximum number of problems sent to a node. They are shown to people.
 const MAX_PROBLEMS: usize = 100;
@@ -60,10 +60,14 @@ impl Common {
         Duration::from_millis(left_ms.unwrap_or(0))
     }
 
-    /// The pause until the next derivation. Sessions that wait for their period would skip most tables.
+    /// The pause until the next derivation. Sessions that wait for their period would skip most tables. Pauses are
+    /// short around the moment when they wait for one.
     fn pause(&self, now: Timestamp) -> Duration {
-        let longest = Duration::from_millis(self.period_ms().unwrap_or(0) / DERIVATIONS_PER_PERIOD);
-        self.until_due(now).min(longest).max(INTERVAL)
+        self.period_ms().map_or(INTERVAL, |period| {
+            let passed = now.0 % period;
+            let pause_ms = passed.min(period - passed).min(period / PAUSES_PER_PERIOD);
+            Duration::from_millis(pause_ms).max(INTERVAL)
+        })
     }
 
     fn period_ms(&self) -> Option<u64> {
@@ -245,8 +249,8 @@ mod tests {
         };
         assert_eq!(check(250_000, 7), 20);
         assert_eq!(
-            [0, 1948, 2047].map(|now| check(9_000_000, now)),
-            [256, 100, 20]
+            [1, 1000, 1948].map(|now| check(9_000_000, now)),
+            [20, 256, 100]
         );
     }
 }
