@@ -6,7 +6,12 @@ mod large;
 use anyhow::Result;
 use swarmlet_integration_tests::{Host, Hosts, Image, wait_until};
 
-use crate::{nodes, report::Subject, session::Session, table::Sample};
+use crate::{
+    nodes,
+    report::Subject,
+    session::Session,
+    table::{Figure, Sample},
+};
 use large::Large;
 
 pub(crate) const SUBJECT: Subject = Subject {
@@ -21,24 +26,28 @@ const SMALL: u8 = 10;
 type Rows = Vec<(String, Sample)>;
 
 pub(crate) fn measure(session: &mut Session, count: u8) {
-    let idle = |hosts: &Hosts| cost::idle(&Vec::from_iter(hosts.iter().map(Host::namespace)));
+    let idle = |hosts: &Hosts, run: fn(&Host, &str) -> Result<String>| {
+        let nodes = Vec::from_iter(hosts.iter().map(Host::namespace));
+        cost::idle(&nodes, |words| run(&hosts[0], words))
+    };
+    let mut of_swarm = Rows::new();
     table(
         session,
         ["idle Docker Swarm", "Ten hosts with containers."],
         swarm,
-        idle,
+        |hosts| idle(hosts, nodes::docker).inspect(|rows| of_swarm.clone_from(rows)),
     );
     table(
         session,
         ["idle with containers", "swarmlet on ten such hosts."],
         containers,
-        idle,
+        |hosts| Ok(with_ratios(idle(hosts, nodes::swarmlet)?, &of_swarm)),
     );
     table(
         session,
         ["idle with processes", "Ten nodes without engines."],
         || Large::form(SMALL),
-        Large::idle,
+        |large| Ok(with_ratios(large.idle()?, &of_swarm)),
     );
     let about = format!("{count} nodes without engines.");
     table(
@@ -47,6 +56,14 @@ pub(crate) fn measure(session: &mut Session, count: u8) {
         || Large::form(count),
         |large| Ok([large.idle()?, large.work()?].concat()),
     );
+}
+
+/// Divides the first figure of each idle row, the CPU, by that of Docker Swarm, if it was measured.
+fn with_ratios(mut rows: Rows, of_swarm: &Rows) -> Rows {
+    for ((_, own), (_, other)) in rows.iter_mut().zip(of_swarm) {
+        own.push((Figure::Shown("CPU / Docker Swarm's"), own[0].1 / other[0].1));
+    }
+    rows
 }
 
 /// The cluster outlives the measurement: the time of its ended processes would count as that of other programs.

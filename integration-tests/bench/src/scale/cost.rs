@@ -6,14 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use swarmlet_integration_tests::{Namespace, Pid, processes};
 
 use super::{MANAGERS, Rows};
 use crate::{table::Figure, usage::TICK};
 
-/// Agents watch a new container more closely for 30 s.
-const SETTLE: Duration = Duration::from_secs(40);
+/// Agents watch a new container and its requests more closely for up to 60 s.
+const SETTLE: Duration = Duration::from_secs(65);
 const WINDOW: Duration = Duration::from_secs(30);
 
 /// Nodes of one role.
@@ -24,17 +24,17 @@ struct Group {
     engines: Vec<Pid>,
 }
 
-/// The first nodes are the managers.
-pub(super) fn idle(nodes: &[&Namespace]) -> Result<Rows> {
+/// The first nodes are the managers, and the first of them must lead. `run` runs a command on it.
+pub(super) fn idle(nodes: &[&Namespace], run: impl Fn(&str) -> Result<String>) -> Result<Rows> {
     thread::sleep(SETTLE);
     let groups = [
         ("worker", Group::of(&nodes[MANAGERS..])?),
         ("manager", Group::of(&nodes[..MANAGERS])?),
+        ("leader", Group::of(&nodes[..1])?),
     ];
-    let (begun, before) = (
-        Instant::now(),
-        [groups[0].1.counters()?, groups[1].1.counters()?],
-    );
+    let begun = Instant::now();
+    let before = groups.iter().map(|(_, group)| group.counters());
+    let before = before.collect::<Result<Vec<_>>>()?;
     thread::sleep(WINDOW);
     let seconds = begun.elapsed().as_secs_f64();
     let row = |((name, group), before): (&(&str, Group), [f64; 3])| {
@@ -53,7 +53,14 @@ pub(super) fn idle(nodes: &[&Namespace]) -> Result<Rows> {
         }
         Ok((format!("idle {name}"), sample))
     };
-    groups.iter().zip(before).map(row).collect()
+    let rows = groups.iter().zip(before).map(row).collect();
+    let listed = run("node ls")?;
+    let is_own = |line: &str| line.contains('*') && line.contains("Leader");
+    ensure!(
+        listed.lines().any(is_own),
+        "another manager leads:\n{listed}"
+    );
+    rows
 }
 
 impl Group {

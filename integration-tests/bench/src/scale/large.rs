@@ -58,7 +58,7 @@ impl Large {
     }
 
     pub(super) fn idle(&self) -> Result<Rows> {
-        cost::idle(&Vec::from_iter(&self.nodes))
+        cost::idle(&Vec::from_iter(&self.nodes), |words| self.command(words))
     }
 
     pub(super) fn work(&self) -> Result<Rows> {
