@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::election::Voter;
 use super::error::Leader;
 use super::peer_liveness::PeerLiveness;
-use super::types::{Consensus, Peer};
+use super::types::{Consensus, Peer, Vote};
 
 /// How long a proposal or a read waits without a quorum. Users are promised an answer within two seconds, and the answer
 /// still has to reach them.
@@ -144,6 +144,7 @@ pub(crate) async fn follow(
 ) {
     let mut metrics = this.raft.metrics();
     metrics.mark_changed();
+    let mut heard: Option<(Vote, Instant)> = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
@@ -151,18 +152,24 @@ pub(crate) async fn follow(
                 break;
             },
         }
-        // The question costs the library a step, and a leader waits for no other.
-        let mut silence = Some(Duration::ZERO);
-        if metrics.borrow().state != ServerState::Leader {
-            let Ok(answer) = this.voter.silence().await else {
+        let (state, vote) = {
+            let metrics = metrics.borrow();
+            (metrics.state, metrics.vote)
+        };
+        // Each question makes the library send its metrics again, so it is asked only when the last answer has expired.
+        let mut is_heard = state == ServerState::Leader
+            || heard.is_some_and(|(of, until)| of == vote && Instant::now() < until);
+        if !is_heard {
+            let Ok(silence) = this.voter.silence().await else {
                 break;
             };
-            silence = answer;
+            heard = silence
+                .map(|silence| (vote, Instant::now() + this.patience.saturating_sub(silence)));
+            is_heard =
+                silence.is_some_and(|silence| silence <= this.patience + this.liveness.slack.get());
         }
         let mut now = leadership(&metrics.borrow_and_update(), &this.liveness);
-        if !now.is_self
-            && silence.is_none_or(|silence| silence > this.patience + this.liveness.slack.get())
-        {
+        if !now.is_self && !is_heard {
             now.leader = None;
         }
         leadership_out.send_if_modified(|before| {
