@@ -64,7 +64,7 @@ pub(crate) fn service_spec(args: &CreateArgs) -> Result<ServiceSpec> {
             ..TaskSpec::default()
         }
         .into(),
-        ports: args.publish.clone(),
+        ports: crate::values::Ports::joined(&args.publish),
         ..ServiceSpec::default()
     };
     let edit = ServiceEdit {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
 use swarmlet_core::model::{
-    Attachment, Constraint, FileReference, ModeKind, Mount, Platform, PortSpec, Preference,
+    Attachment, Constraint, FileReference, ModeKind, Mount, Platform, Preference,
 };
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     ServiceLogsArgs, ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags,
 };
 use crate::values::{
-    attachment, file_reference, generic_resource, key_value, mount, platform, port,
+    Ports, attachment, file_reference, generic_resource, key_value, mount, platform, ports,
 };
 
 /// Commands on services.
@@ -69,8 +69,8 @@ pub(crate) struct CreateArgs {
     pub(crate) mode: ModeKind,
     /// Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in
     /// 30000-32767
-    #[arg(short, long, value_name = "PORT", value_parser = port, long_help = crate::values::publish_help())]
-    pub(crate) publish: Vec<PortSpec>,
+    #[arg(short, long, value_name = "PORT", value_parser = ports, long_help = crate::values::publish_help())]
+    pub(crate) publish: Vec<Ports>,
     /// Connect the containers to a network, optionally with aliases of the service:
     /// NETWORK[:ALIAS,ALIAS]; or host for the node's own network, none for no network [default: the
     /// network `default`]

@@ -1,13 +1,11 @@
 //! `service update` and `service rollback`.
 
 use clap::Args;
-use swarmlet_core::model::{
-    Attachment, Constraint, FileReference, Mount, Platform, PortSpec, Preference,
-};
+use swarmlet_core::model::{Attachment, Constraint, FileReference, Mount, Platform, Preference};
 
 use super::{DryRunFlags, EngineEditFlags, ProjectFlags, ServiceFlags, WaitFlags};
 use crate::values::{
-    attachment, file_reference, generic_resource, key_value, mount, platform, port,
+    Ports, attachment, file_reference, generic_resource, key_value, mount, platform, ports,
 };
 
 /// `service update`.
@@ -71,11 +69,11 @@ pub(crate) struct ServiceUpdateArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) config_rm: Vec<String>,
     /// Add or replace a published port; see `service create --publish`
-    #[arg(long, value_name = "PORT", value_parser = port)]
-    pub(crate) publish_add: Vec<PortSpec>,
+    #[arg(long, value_name = "PORT", value_parser = ports)]
+    pub(crate) publish_add: Vec<Ports>,
     /// Remove a published port: PUBLISHED:TARGET, or one of the two; add /udp for a UDP port
-    #[arg(long, value_name = "PORT[/PROTOCOL]", value_parser = port)]
-    pub(crate) publish_rm: Vec<PortSpec>,
+    #[arg(long, value_name = "PORT[/PROTOCOL]", value_parser = ports)]
+    pub(crate) publish_rm: Vec<Ports>,
     /// Connect the containers to another network, or change the service's aliases in a network:
     /// NETWORK[:ALIAS,ALIAS]
     #[arg(long, value_name = "NETWORK", value_parser = attachment)]

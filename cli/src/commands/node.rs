@@ -5,7 +5,9 @@ use std::process::ExitCode;
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 use swarmlet_core::inner_volumes;
-use swarmlet_core::model::{Availability, ManagerInfo, Node, NodeProblem, NodeSpec, Role, Task};
+use swarmlet_core::model::{
+    Availability, ManagerInfo, Node, NodeProblem, NodeSpec, PortRange, Role, Task,
+};
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::{node_removal, v1};
 use tonic::Response;
@@ -95,10 +97,15 @@ pub(super) fn node_problems(node: &Node) -> impl Iterator<Item = NodeProblem> {
 /// Warns about nodes that do not listen on published ports.
 pub(super) fn warn_of_ports<'a>(nodes: impl Iterator<Item = &'a Node>) {
     for node in nodes {
-        for problem in &node.port_problems {
+        let runs = node.port_problems.chunk_by(|one, next| {
+            PortRange::is_next(one.port, next.port)
+                && (one.protocol, &one.reason) == (next.protocol, &next.reason)
+        });
+        for run in runs {
+            let (ports, problem) = (PortRange::of(run, |problem| problem.port), &run[0]);
             eprintln!(
                 "WARNING: node {} does not listen on published port {}/{}: {}",
-                node.description.hostname, problem.port, problem.protocol, problem.reason
+                node.description.hostname, ports, problem.protocol, problem.reason
             );
         }
     }

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use serde::Serialize;
 use swarmlet_core::condition::{self, Word, at_once};
 use swarmlet_core::model::{
-    Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, ResourceRequirements,
-    Resources, RouteOption, Service, ServiceMode, ServiceSpec, Strategy, Task, TaskState,
-    Timestamp, UnhealthyAction,
+    Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, PublishedRange,
+    ResourceRequirements, Resources, RouteOption, Service, ServiceMode, ServiceSpec, Strategy,
+    Task, TaskState, Timestamp, UnhealthyAction,
 };
 use swarmlet_core::triggers::next_run;
 
@@ -119,11 +119,8 @@ fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> Ser
         .container()
         .map(|container| container.image.clone())
         .unwrap_or_default();
-    let ports: Vec<String> = service
-        .spec
-        .ports
-        .iter()
-        .filter(|port| port.mode == PortMode::Ingress)
+    let ports: Vec<String> = PortSpec::ranges(&service.spec.ports)
+        .filter(|range| range.port.mode == PortMode::Ingress)
         .map(published)
         .collect();
     ServiceRow {
@@ -202,7 +199,8 @@ fn mode_lines(mode: ServiceMode) -> Vec<(&'static str, String)> {
 }
 
 /// Formats a published port: `*:8080->80/tcp`, or `127.0.0.1:8080->80/tcp`.
-fn published(port: &PortSpec) -> String {
+fn published(range: PublishedRange<'_>) -> String {
+    let port = range.port;
     let at = match port.address {
         None => "*".to_owned(),
         Some(IpAddr::V4(address)) => address.to_string(),
@@ -219,7 +217,7 @@ fn published(port: &PortSpec) -> String {
     let names = names.unwrap_or_default() + &route + &forward.unwrap_or_default();
     format!(
         "{at}:{}->{}/{}{names}",
-        port.published, port.target, port.protocol
+        range.published, range.targets, port.protocol
     )
 }
 
@@ -430,12 +428,13 @@ fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
     if !spec.ports.is_empty() {
         line("Ports:", "");
     }
-    for port in &spec.ports {
+    for range in PortSpec::ranges(&spec.ports) {
+        let port = range.port;
         let mode = match port.mode {
             PortMode::Ingress => "ingress",
             PortMode::Host => "host",
         };
-        line(&format!(" {}", published(port)), mode);
+        line(&format!(" {}", published(range)), mode);
         if let Some(tls) = port.options.terminated_tls() {
             let secret = tls.secret.as_ref().map(|name| format!("secret {name}"));
             line("  Certificate:", secret.as_deref().unwrap_or("by ACME"));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use swarmlet_core::model::{
-    ContainerSpec, Node, NodeId, PortMode, Service, Task, TaskState, Timestamp,
+    ContainerSpec, Node, NodeId, PortMode, PortSpec, Service, Task, TaskState, Timestamp,
 };
 
 use super::{Row, ago, columns, natural, title, without_digest};
@@ -247,12 +247,24 @@ fn short_image(container: &ContainerSpec) -> String {
 
 /// Ports on the task's own host. The ports of the ingress mesh belong to the service.
 fn ports(task: &Task) -> String {
-    let list: Vec<String> = task
+    let own = task
         .status
         .ports
         .iter()
-        .filter(|port| port.mode == PortMode::Host)
-        .map(|port| format!("*:{}->{}/{}", port.host, port.target, port.protocol))
-        .collect();
-    list.join(",")
+        .filter(|port| port.mode == PortMode::Host);
+    let mut own = Vec::from_iter(own.map(|port| PortSpec {
+        published: port.host,
+        target: port.target,
+        protocol: port.protocol,
+        ..PortSpec::default()
+    }));
+    own.sort_by_key(|port| (port.protocol, port.published));
+    let ranges = PortSpec::ranges(&own);
+    let texts = ranges.map(|range| {
+        format!(
+            "*:{}->{}/{}",
+            range.published, range.targets, range.port.protocol
+        )
+    });
+    Vec::from_iter(texts).join(",")
 }

@@ -37,7 +37,7 @@ pub(super) fn page(view: &View<'_>, service: &Service, history: &ReadHistoryResp
             p.quiet {
                 (line.tasks) " tasks"
                 @for container in &spec.task.containers { " · " (without_digest(&container.image)) }
-                @for port in &spec.ports { " · port " (port.published) " → " (port.target) }
+                @for range in swarmlet_core::model::PortSpec::ranges(&spec.ports) { " · port " (range.published.to_string()) " → " (range.targets.to_string()) }
             }
             @if let Some(release) = service.undecided_release() { (comparison(view, service, release)) }
         }

@@ -19,7 +19,9 @@ pub(crate) use moment::{Tail, moment, tail};
 pub(crate) use mount::mount;
 pub(crate) use network::{address_pool, attachment};
 pub(crate) use placement::{generic_resource, platform};
-pub(crate) use port::{port, publish_help};
+#[cfg(test)]
+pub(crate) use port::port;
+pub(crate) use port::{Ports, ports, publish_help};
 pub(crate) use since::{Since, since};
 pub(crate) use span::shown_duration;
 pub(crate) use swarmlet_compose::{duration, nano_cpus, proxy_protocol, size as memory};

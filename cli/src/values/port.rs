@@ -11,24 +11,48 @@ use swarmlet_core::model::{
 
 use super::proxy_protocol;
 
-/// Parses a published port in the short or the long form.
+/// The ports of one flag: one, or a range.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Ports(Vec<PortSpec>);
+
+/// The published ports and the targets, as written.
+type Numbers<'a> = (&'a str, &'a str);
+
+impl Ports {
+    /// The ports of all flags.
+    pub(crate) fn joined(flags: &[Self]) -> Vec<PortSpec> {
+        flags.iter().flat_map(|ports| ports.0.clone()).collect()
+    }
+}
+
+/// Parses a published port or a range of them, in the short or the long form.
 ///
 /// # Errors
 /// A message that names the problem, the same as Docker's if it has one.
-pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
-    let port = either_form(text)?;
+pub(crate) fn ports(text: &str) -> Result<Ports, String> {
+    let (port, (published, targets)) = either_form(text)?;
     swarmlet_core::guards::check_written(&port.options)?;
-    Ok(port)
+    let numbered = |published, target| PortSpec {
+        published,
+        target,
+        ..port.clone()
+    };
+    swarmlet_compose::port_ranges(published, targets, numbered).map(Ports)
 }
 
-fn either_form(text: &str) -> Result<PortSpec, String> {
+#[cfg(test)]
+pub(crate) fn port(text: &str) -> Result<PortSpec, String> {
+    ports(text).map(|mut ports| ports.0.remove(0))
+}
+
+fn either_form(text: &str) -> Result<(PortSpec, Numbers<'_>), String> {
     let (first, options) = text.split_once(',').unwrap_or((text, ""));
     if first.contains('=') {
         return long(text);
     }
-    let mut port = short(first)?;
+    let (mut port, numbers) = short(first)?;
     if !text.contains(',') {
-        return Ok(port);
+        return Ok((port, numbers));
     }
     for (key, value) in fields(options)? {
         if !balancer_option(&mut port, &key, value)? {
@@ -39,7 +63,7 @@ fn either_form(text: &str) -> Result<PortSpec, String> {
             ));
         }
     }
-    Ok(port)
+    Ok((port, numbers))
 }
 
 /// The long help of `--publish`.
@@ -48,7 +72,7 @@ pub(crate) fn publish_help() -> String {
     format!(
         "Publish a port: PUBLISHED:TARGET, such as 8080:80 or 53:53/udp, or only TARGET for a free port in \
          30000-32767\n\n\
-         Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for both forms, as in \
+         Both can be ranges, such as 9000-9009:9000-9009. Long form: published=8080,target=80,protocol=tcp,mode=ingress|host. Options for both forms, as in \
          443:8080,tls=shop.example.com: tls=NAME[,NAME…] (HTTPS, with certificates from Let's Encrypt, whose terms you \
          accept by this), cert=SECRET (your own certificate instead), raw (TLS without HTTP), host=NAME[,NAME…] (plain \
          HTTP for these names), path=/PREFIX (only requests below this path), {}, proxy-protocol=v1|v2 (send the address \
@@ -66,7 +90,7 @@ fn option_keys() -> String {
     )
 }
 
-fn short(text: &str) -> Result<PortSpec, String> {
+fn short(text: &str) -> Result<(PortSpec, Numbers<'_>), String> {
     let (ports, protocol_text) = text.split_once('/').unwrap_or((text, "tcp"));
     if ports.is_empty() {
         return Err(format!(
@@ -92,24 +116,16 @@ fn short(text: &str) -> Result<PortSpec, String> {
         ("hostPort", published.unwrap_or("1")),
         ("containerPort", target),
     ] {
-        if value.contains('-') {
-            return Err(format!(
-                "port ranges are not supported: {value}: publish each port separately"
-            ));
-        }
-        if number(value).is_none() {
+        if !is_port_or_range(value) {
             return Err(format!("invalid {what}: {value}: expected 1 to 65535"));
         }
     }
-    Ok(PortSpec {
-        target: number(target).unwrap_or_default(),
-        published: published.and_then(number).unwrap_or_default(),
+    let port = PortSpec {
         protocol,
-        mode: PortMode::Ingress,
-        proxy_protocol: None,
-        options: Default::default(),
         address,
-    })
+        ..PortSpec::default()
+    };
+    Ok((port, (published.unwrap_or_default(), target)))
 }
 
 fn address(text: &str) -> Result<IpAddr, String> {
@@ -121,8 +137,9 @@ fn address(text: &str) -> Result<IpAddr, String> {
     })
 }
 
-fn long(text: &str) -> Result<PortSpec, String> {
+fn long(text: &str) -> Result<(PortSpec, Numbers<'_>), String> {
     let mut port = PortSpec::default();
+    let (mut published, mut targets) = ("", "");
     for (key, value) in fields(text)? {
         match key.as_str() {
             "protocol" => {
@@ -142,8 +159,8 @@ fn long(text: &str) -> Result<PortSpec, String> {
                 };
             }
             "host_ip" => port.address = Some(address(value)?),
-            "target" => port.target = long_number("target", value)?,
-            "published" => port.published = long_number("published", value)?,
+            "target" => targets = long_number("target", value)?,
+            "published" => published = long_number("published", value)?,
             _ if balancer_option(&mut port, &key, value)? => {}
             _ => {
                 return Err(format!(
@@ -154,10 +171,10 @@ fn long(text: &str) -> Result<PortSpec, String> {
             }
         }
     }
-    if port.target == 0 {
+    if targets.is_empty() {
         return Err("missing mandatory field 'target', the port of the container".to_owned());
     }
-    Ok(port)
+    Ok((port, (published, targets)))
 }
 
 /// Splits options into keys and values. After a name or a value of a list, a field without a key is another one.
@@ -249,20 +266,17 @@ fn route_option(route: &mut Option<PortRoute>, key: &str, value: &str) -> Result
     Ok(true)
 }
 
-fn long_number(what: &str, value: &str) -> Result<u16, String> {
-    if value.contains('-') {
-        return Err(format!(
-            "port ranges are not supported: {value}: publish each port separately"
-        ));
-    }
-    number(value).ok_or_else(|| {
+fn long_number<'a>(what: &str, value: &'a str) -> Result<&'a str, String> {
+    is_port_or_range(value).then_some(value).ok_or_else(|| {
         format!("invalid {what} port ({value}): value must be an integer from 1 to 65535")
     })
 }
 
-fn number(text: &str) -> Option<u16> {
-    let digits = text.bytes().all(|b| b.is_ascii_digit());
-    text.parse().ok().filter(|&port| digits && port != 0)
+fn is_port_or_range(text: &str) -> bool {
+    text.splitn(2, '-').all(|number| {
+        number.bytes().all(|b| b.is_ascii_digit())
+            && number.parse().is_ok_and(|port: u16| port != 0)
+    })
 }
 
 /// The error for an invalid protocol.
@@ -329,6 +343,44 @@ mod tests {
             ("response-timeout=30", "missing unit"),
         ] {
             assert!(texts(options).unwrap_err().contains(expected), "{options}");
+        }
+    }
+
+    #[test]
+    fn a_range_is_stored_as_single_ports_and_shown_as_one() {
+        for (flags, count, expected) in [
+            ("9000-9002:80-82/udp", 3, "9000-9002:80-82/udp"),
+            (
+                "[::1]:9000-9001:80-81,proxy-protocol=v2",
+                2,
+                "9000-9001:80-81/tcp",
+            ),
+            (
+                "published=65534-65535,target=80-81,mode=host",
+                2,
+                "65534-65535:80-81/tcp",
+            ),
+            ("80-82 83", 4, "80-83/tcp"),
+            (
+                "1:1 2:2/udp 3:4/udp 5:5/udp",
+                4,
+                "1:1/tcp 2:2/udp 3:4/udp 5:5/udp",
+            ),
+            ("1:1 2:2,forward=kernel", 2, "1:1/tcp 2:2/tcp"),
+        ] {
+            let all = Ports::joined(&Vec::from_iter(
+                flags.split(' ').map(|flag| ports(flag).unwrap()),
+            ));
+            let shown = Vec::from_iter(PortSpec::ranges(&all).map(|range| range.to_string()));
+            assert_eq!((all.len(), &*shown.join(" ")), (count, expected));
+        }
+        for (text, expected) in [
+            ("82-80", "or a range such as"),
+            ("80-", "expected 1 to 65535"),
+            ("target=1-2-3", "from 1 to 65535"),
+            ("1-1001", "at most 1000"),
+        ] {
+            assert!(ports(text).unwrap_err().contains(expected), "{text}");
         }
     }
 
@@ -442,7 +494,7 @@ mod tests {
             ("80:80/xyz", "invalid proto: xyz: must be either tcp or udp"),
             (
                 "8000-8010:80",
-                "port ranges are not supported: 8000-8010: publish each port separately",
+                "the published ports 8000-8010 and the ports 80 of the container differ in number: write ranges of equal length",
             ),
             (
                 "localhost:80:80",

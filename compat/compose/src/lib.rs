@@ -78,6 +78,7 @@ pub use build::{Build, BuildContext, BuildSecret};
 pub use large_paths::LargePath;
 pub use message::{Errors, Message, Position};
 pub use paths::{Access, Found};
+pub use ports::ranges as port_ranges;
 pub use project::{Service, Stack, check, name, profile_of, service_name, stack, stack_in};
 pub use sources::{ReadFile, Source};
 pub use swarmlet_core::model::{NAMESPACE_LABEL, is_of};

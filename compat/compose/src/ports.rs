@@ -345,7 +345,11 @@ fn port(published: u16, target: u16) -> PortSpec {
 }
 
 /// One port for each number of two ranges. Without published ports, each one is chosen automatically.
-fn ranges(
+/// Makes a port of each pair of numbers in two ranges such as `8000-8010`. `published` may be empty.
+///
+/// # Errors
+/// A message if a range is invalid or too long, or if their lengths differ.
+pub fn ranges(
     published: &str,
     target: &str,
     port: impl Fn(u16, u16) -> PortSpec,

@@ -49,6 +49,7 @@ mod origins;
 mod own_ports;
 mod placement;
 mod policy_rules;
+mod port_range;
 mod ports;
 mod problem;
 mod reach;
@@ -139,6 +140,7 @@ pub use own_ports::{OwnPorts, PublishedPort};
 pub use placement::{
     Constraint, ConstraintOp, InvalidConstraint, InvalidPreference, Placement, Preference,
 };
+pub use port_range::{PortRange, PublishedRange};
 pub(crate) use ports::Conflict;
 pub use ports::{PortMode, PortOptions, PortSpec, Protocol, ProxyProtocol};
 pub use problem::{Closed, DiskUser, Impairment, NodeProblem, Place, Problem, ProblemKind};

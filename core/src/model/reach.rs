@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::port_range::PortRange;
 use super::ports::Protocol;
 use super::task::{ContainerStatus, Task, TaskPort, TaskState};
 use super::time::Timestamp;
@@ -39,6 +40,8 @@ pub enum Reach {
 pub struct ClosedPort {
     /// The port inside the container.
     pub target: u16,
+    /// The last of the following targets that are closed for the same cause, or `target`.
+    last: u16,
     cause: Cause,
 }
 
@@ -93,13 +96,18 @@ impl Task {
             None => Reach::Unknown,
             Some(probed) if probed.closed.contains(&target) => {
                 let cause = cause(target, self.own_port(container, target), &probed.sockets);
-                Reach::Closed(ClosedPort { target, cause })
+                Reach::Closed(ClosedPort {
+                    target,
+                    last: target,
+                    cause,
+                })
             }
             Some(_) => Reach::Answers,
         }
     }
 
-    /// The closed targets of a task that should serve, and has had time to open them.
+    /// The closed targets of a task that should serve, and has had time to open them. A range counts as one. If it
+    /// is long and other ports answer, it is left out: the program opens its ports on request.
     #[must_use]
     pub fn closed_ports(&self, now: Timestamp) -> Vec<ClosedPort> {
         let is_opening = || now < self.ports_due_at() && self.answering_targets().next().is_some();
@@ -110,7 +118,12 @@ impl Task {
             Reach::Closed(port) => Some(port),
             Reach::Unknown | Reach::Answers => None,
         };
-        self.tcp_targets().filter_map(closed).collect()
+        let closed: Vec<ClosedPort> = self.tcp_targets().filter_map(closed).collect();
+        let is_served = self.answering_targets().next().is_some();
+        let mut ranges = ClosedPort::ranges(&closed);
+        ranges
+            .retain(|port| !is_served || usize::from(port.last - port.target) + 1 < Probed::RANGE);
+        ranges
     }
 
     /// The [TCP targets](Self::tcp_targets) that are known to answer.
@@ -147,6 +160,20 @@ impl Task {
     }
 }
 
+impl Probed {
+    /// So many closed ports in a row are a range from which a program takes ports on request, as FTP does.
+    pub(crate) const RANGE: usize = 5;
+
+    /// Whether the target has come and gone, or is in a closed [range](Self::RANGE).
+    pub(crate) fn comes_and_goes(&self, target: u16) -> bool {
+        let is_in = |run: &[u16]| run.len() >= Self::RANGE && run.binary_search(&target).is_ok();
+        let mut runs = self
+            .closed
+            .chunk_by(|&one, &next| PortRange::is_next(one, next));
+        self.intermittent.contains(&target) || runs.any(is_in)
+    }
+}
+
 impl ContainerStatus {
     /// A status in which these targets are closed and all others answer, for tests and simulations.
     #[must_use]
@@ -173,6 +200,18 @@ fn cause(target: u16, own_port: u16, sockets: &[SocketAddr]) -> Cause {
 }
 
 impl ClosedPort {
+    /// Joins consecutive targets that have the same cause.
+    pub(crate) fn ranges(ports: &[Self]) -> Vec<Self> {
+        let runs = ports.chunk_by(|one, next| {
+            PortRange::is_next(one.target, next.target) && one.cause == next.cause
+        });
+        let joined = |run: &[Self]| Self {
+            last: run[run.len() - 1].target,
+            ..run[0].clone()
+        };
+        runs.map(joined).collect()
+    }
+
     /// Whether the task listens at all.
     #[must_use]
     pub fn listens_elsewhere(&self) -> bool {
@@ -182,7 +221,10 @@ impl ClosedPort {
 
 impl fmt::Display for ClosedPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let target = self.target;
+        let target = PortRange {
+            first: self.target,
+            last: self.last,
+        };
         match &self.cause {
             Cause::OtherPorts(ports) if ports.is_empty() => {
                 write!(f, "nothing listens on {target}")

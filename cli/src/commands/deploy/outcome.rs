@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use swarmlet_core::model::{
-    Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, Protocol,
+    Applied, AppliedAction, Deployment, DeploymentId, DeploymentState, Failure, PortRange, Protocol,
 };
 use swarmlet_core::verdict::{Report, ServedPort};
 use swarmlet_proto::v1;
@@ -179,14 +179,16 @@ fn port_lines(ports: &[ServedPort]) -> Vec<String> {
         for (is_local, clients) in [(false, ""), (true, ", for clients on it")] {
             let ports = ports.iter().filter(|port| !port.has_tls);
             let ports = ports.filter(|port| (port.answers, port.is_local) == (answers, is_local));
-            let mut numbers: Vec<String> = ports
-                .map(|port| match port.protocol {
-                    Protocol::Tcp => port.published.to_string(),
-                    Protocol::Udp => format!("{}/udp", port.published),
+            let mut ports = Vec::from_iter(ports.map(|port| (port.published, port.protocol)));
+            // Routes share a port.
+            ports.dedup();
+            let numbers: Vec<String> = ports
+                .chunk_by(|one, next| PortRange::is_next(one.0, next.0) && one.1 == next.1)
+                .map(|run| match (PortRange::of(run, |port| port.0), run[0].1) {
+                    (range, Protocol::Tcp) => range.to_string(),
+                    (range, Protocol::Udp) => format!("{range}/udp"),
                 })
                 .collect();
-            // Routes share a port.
-            numbers.dedup();
             if !numbers.is_empty() {
                 lines.push(format!(
                     "{verb} on port {} of every node{clients}",

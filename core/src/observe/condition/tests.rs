@@ -196,7 +196,7 @@ fn a_task_must_listen_on_one_of_its_ports() {
     for (closed, expected) in [
         (
             &[80, 81][..],
-            "1/1 not-listening: web.1: nothing listens on 80",
+            "1/1 not-listening: web.1: nothing listens on 80-81",
         ),
         (&[81], "1/1 running"),
     ] {

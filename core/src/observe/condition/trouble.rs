@@ -99,7 +99,7 @@ fn not_listening(seen: &Seen<'_>, task: &Task) -> Option<(Word, String)> {
     let closed = task.closed_ports(seen.now);
     let first = closed
         .first()
-        .filter(|_| closed.len() == task.tcp_targets().count())?;
+        .filter(|_| task.answering_targets().next().is_none())?;
     Some((Word::NotListening, format!("{}: {first}", task.name())))
 }
 

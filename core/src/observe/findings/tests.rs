@@ -166,11 +166,11 @@ fn the_stop_of_a_backup_is_no_finding() {
 #[test]
 fn closed_ports_are_found_once_for_each_service() {
     let (mut world, mut web) = (World::new(1), spec("web", 2));
-    web.ports = vec![ingress(80, 80), ingress(81, 81)];
+    web.ports = Vec::from_iter([80, 82, 90, 91, 92, 93, 94].map(|port| ingress(port, port)));
     world.create(1, web);
     world.settle();
     for task in world.members() {
-        world.probe(&task.id, &[80]);
+        world.probe(&task.id, &[80, 90, 91, 92, 93, 94]);
     }
     check(&world, 0, &[]);
     check(
@@ -178,13 +178,22 @@ fn closed_ports_are_found_once_for_each_service() {
         999,
         &["Warning: 2 tasks of service web: nothing listens on 80"],
     );
-    world.probe(&world.members()[0].id, &[80, 81]);
-    check(&world, 10, &["Problem: 1 task ", "Problem: 1 task "]);
-    check(&world, 60, &["Problem: 2 tasks", "Problem: 1 task "]);
+    world.probe(&world.members()[0].id, &[80, 82, 90, 91, 92, 93, 94]);
+    let (one, range) = (
+        "Problem: 1 task ",
+        "Problem: 1 task of service web: nothing listens on 90-94",
+    );
+    check(&world, 10, &[one, one, range]);
+    check(&world, 60, &["Problem: 2 tasks", one, range]);
     check(
         &world,
         300,
-        &["Problem", "Problem", "service-degraded: web: not-listening"],
+        &[
+            "Problem",
+            "Problem",
+            range,
+            "service-degraded: web: not-listening",
+        ],
     );
     world.node_is(1, NodeState::Down);
     check(&world, 10, &["node-lost"]);

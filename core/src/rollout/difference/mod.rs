@@ -89,7 +89,8 @@ pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         found.value(field, old, new, Clone::clone);
     }
     found.value("autoscale", autoscale, &new.autoscale, |one| text(&(*one)?));
-    found.list("publish", ports, &new.ports, values::port);
+    let ranges = |ports| Vec::from_iter(crate::model::PortSpec::ranges(ports));
+    found.list("publish", &ranges(ports), &ranges(&new.ports), values::port);
     found.list(
         "depends-on",
         depends_on,

@@ -10,7 +10,7 @@ use super::HIDDEN;
 use crate::model::settings::Value;
 use crate::model::{
     Attachment, Condition, Dependency, FileReference, HealthTest, Mount, MountKind, MountOptions,
-    PortMode, PortSpec, Probe, ServiceMode, ServiceSpec, Setting,
+    PortMode, Probe, PublishedRange, ServiceMode, ServiceSpec, Setting,
 };
 
 /// Parts of a name or a value that suggest a secret. `@` is for URLs with a password, and `?` for those with a token.
@@ -107,16 +107,13 @@ pub(super) fn bytes(amount: u64) -> Option<String> {
     (amount != 0).then(|| format!("{}{unit}", amount >> bits))
 }
 
-pub(super) fn port(port: &PortSpec) -> String {
+pub(super) fn port(range: &PublishedRange<'_>) -> String {
+    let port = range.port;
     let (tls, accepted) = (port.options.tls.as_ref(), &port.options.accept_proxy);
-    let published = match port.published {
-        0 => String::new(),
-        number => format!("{number}:"),
-    };
     let (route, routed) = (port.options.route.as_ref(), port.options.route_text());
     let options = route.map(|it| it.option_texts().join(","));
     with_options(
-        format!("{published}{}/{}{routed}", port.target, port.protocol),
+        format!("{range}{routed}"),
         [
             (port.mode == PortMode::Host).then(|| "mode=host".to_owned()),
             named("address", port.address),

@@ -56,7 +56,9 @@ fn remove_port(ports: &mut Vec<PortSpec>, wanted: &PortSpec) -> Result {
         }
     }
     if found.is_empty() {
-        let known: Vec<String> = ports.iter().map(shown).collect();
+        let known: Vec<String> = PortSpec::ranges(ports)
+            .map(|range| format!("{range}{}", range.port.options.route_text()))
+            .collect();
         let known = match known.as_slice() {
             [] => "no port".to_owned(),
             known => known.join(", "),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Aim, Case, Report, Verdict};
 use crate::model::{
-    ClosedPort, Node, PortMode, PortSpec, Protocol, Reach, Service, Task, Timestamp,
+    ClosedPort, Node, PortMode, PortSpec, Probed, Protocol, Reach, Service, Task, Timestamp,
 };
 use crate::orchestrator::kept_ports;
 use crate::rules;
@@ -19,9 +19,6 @@ const ELSEWHERE: Duration = Duration::from_secs(30);
 
 /// How long a port is awaited that probably opens on request, once another one answers.
 const FURTHER: Duration = Duration::from_secs(10);
-
-/// So many closed ports in a row are a range from which a program takes ports on request, as FTP does.
-const RANGE: usize = 5;
 
 /// A port that the balancers of all nodes publish, and that is not known to be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +104,7 @@ fn ranges(closed: &[(&Task, ClosedPort)]) -> Vec<Vec<u16>> {
     let targets: BTreeSet<u16> = closed.iter().map(|(_, port)| port.target).collect();
     let targets = Vec::from_iter(targets);
     let runs = targets.chunk_by(|one, next| next - one == 1);
-    runs.filter(|run| run.len() >= RANGE)
+    runs.filter(|run| run.len() >= Probed::RANGE)
         .map(Vec::from)
         .collect()
 }
@@ -160,10 +157,15 @@ fn warn(
     let (service, name) = (case.tally.service, &case.tally.service.spec.name);
     closed.retain(|(task, port)| task.ports_due_at() <= case.now && !is_in(ranges, port.target));
     closed.sort_by_key(|(_, port)| port.target);
-    for same in closed.chunk_by(|one, next| one.1.target == next.1.target) {
-        let (count, port) = (same.len(), &same[0].1);
-        let warning = format!("service {name}: in {count} of {tasks} tasks, {port}");
-        report.warnings.push(warning);
+    let by_target = closed.chunk_by(|one, next| one.1.target == next.1.target);
+    let counted = Vec::from_iter(by_target.map(|same| (same.len(), same[0].1.clone())));
+    for same in counted.chunk_by(|one, next| one.0 == next.0) {
+        let ports = Vec::from_iter(same.iter().map(|(_, port)| port.clone()));
+        let count = same[0].0;
+        for port in ClosedPort::ranges(&ports) {
+            let warning = format!("service {name}: in {count} of {tasks} tasks, {port}");
+            report.warnings.push(warning);
+        }
     }
     for range in ranges
         .iter()
