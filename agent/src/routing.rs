@@ -92,6 +92,8 @@ pub struct RoutedListener {
     pub prefer_local: bool,
     /// Whether clients wait while no endpoint accepts them.
     pub expects_endpoint: bool,
+    /// Whether no task keeps the port open, so that a refusal says nothing about a task.
+    pub opens_on_request: bool,
     /// How the balancer treats the port's clients.
     pub options: PortOptions,
     /// The endpoints that serve the port.
@@ -164,6 +166,7 @@ pub(crate) fn route(
             policy: listener.policy,
             prefer_local: listener.prefer_local,
             expects_endpoint: listener.expects_endpoint,
+            opens_on_request: listener.opens_on_request,
             options: listener.options.clone(),
             endpoints: known
                 .map(|(endpoint, address)| RoutedEndpoint {

@@ -37,6 +37,7 @@ fn table(version: u64, endpoints: Vec<Endpoint>) -> Table {
             policy: LbPolicy::RoundRobin,
             prefer_local: false,
             expects_endpoint: false,
+            opens_on_request: false,
             options: Default::default(),
             endpoints,
         }],

@@ -32,6 +32,7 @@ fn table() -> Table {
             policy: LbPolicy::RoundRobin,
             prefer_local: false,
             expects_endpoint: false,
+            opens_on_request: false,
             options: Default::default(),
             endpoints: vec![endpoint],
         }],

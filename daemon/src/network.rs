@@ -28,7 +28,7 @@ use swarmlet_agent::{Alarm, Duty};
 use swarmlet_core::model::{Forward, RuntimeKind, TaskNetwork};
 use swarmlet_core::state::State;
 use swarmlet_network::kernel::{self, FILE_SYSTEM, Kernel, KernelError};
-use swarmlet_network::relay::{CONTAINERS_TCP, CONTAINERS_UDP};
+use swarmlet_network::relay::{CONTAINERS_TCP, CONTAINERS_UDP, CONTAINERS_UNLISTED};
 use swarmlet_network::table::{Published, Table};
 use swarmlet_proto::identity::Identity;
 use tokio::net::TcpListener;
@@ -448,6 +448,9 @@ impl Owner {
             && let Some(udp) = self.relays.socket(CONTAINERS_UDP)
         {
             kernel.steer(tcp.try_clone()?, udp.try_clone()?).await?;
+            if let Some(unlisted) = self.relays.socket(CONTAINERS_UNLISTED) {
+                kernel.steer_unlisted(unlisted.try_clone()?).await?;
+            }
             self.steered = pid;
         }
         kernel.check().await?;

@@ -26,6 +26,9 @@ use crate::{
     table::{ListenAddress, Listener},
 };
 
+/// The endpoints that are tried for a port that only one of them may have opened.
+pub const MAX_SEARCHED: usize = 16;
+
 /// Chooses endpoints; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Chooser(Arc<Services>);
@@ -191,7 +194,10 @@ impl Services {
 impl Attempt {
     /// The next endpoint to try; `None` if there is none, or after several failures.
     pub fn choose(&mut self) -> Option<Lease> {
-        if self.tried.len() >= usize::from(MAX_TRIES) {
+        let tried = self.tried.len();
+        if tried >= usize::from(MAX_TRIES)
+            && (tried >= MAX_SEARCHED || !self.port.opens_on_request())
+        {
             return None;
         }
         let lease = self.port.choose(&self.tried, || Some(self.client));
@@ -343,6 +349,7 @@ mod tests {
             policy: Policy::RoundRobin,
             prefer_local: false,
             expects_endpoint: false,
+            opens_on_request: false,
             accept_proxy: Vec::new(),
             endpoints: vec![table::Endpoint {
                 id: id.to_owned(),

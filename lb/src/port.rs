@@ -105,6 +105,7 @@ impl Port {
             choice: Mutex::new(Choice {
                 policy: Policy::default(),
                 prefer_local: false,
+                opens_on_request: false,
                 rotation: Rotation::new(random()),
                 endpoints: Vec::new(),
                 tracked: HashMap::new(),
@@ -144,6 +145,9 @@ impl Port {
             .collect();
         choice.policy = listener.policy;
         choice.prefer_local = listener.prefer_local;
+        // An ejection from the time before would keep its prober.
+        let forgives = listener.opens_on_request && !choice.opens_on_request;
+        choice.opens_on_request = listener.opens_on_request;
         choice.endpoints.clear();
         for listed in &listener.endpoints {
             let mut tracked = known
@@ -169,7 +173,7 @@ impl Port {
                 tracked.reason.clear();
             }
             let key = tracked.endpoint.key;
-            if listed.state == EndpointState::Draining {
+            if listed.state == EndpointState::Draining || (forgives && !tracked.host_lost) {
                 tracked.health.reset();
                 choice.rotation.restore(key);
             }
@@ -278,6 +282,10 @@ impl Port {
                 host.note_connected();
             }
         }
+        let outcome = match outcome {
+            Outcome::Refused if choice.opens_on_request => Outcome::Connected,
+            outcome => outcome,
+        };
         let change = tracked.health.observe(outcome)?;
         tracked.since_ms = now_ms();
         match change {
@@ -306,6 +314,11 @@ impl Port {
                 None
             }
         }
+    }
+
+    /// Whether a refusal is a normal answer of its endpoints.
+    pub(crate) fn opens_on_request(&self) -> bool {
+        self.lock().opens_on_request
     }
 
     /// Ends an ejection without a probe.

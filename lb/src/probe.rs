@@ -116,10 +116,12 @@ pub(crate) fn note_failure(
     if error.outcome() == Some(Outcome::Unanswered) && endpoint.host().is_some() {
         shared.unanswered.notify_one();
     }
-    if error.outcome() == Some(Outcome::Refused) {
+    let is_refused = error.outcome() == Some(Outcome::Refused);
+    let is_normal = is_refused && port.opens_on_request();
+    if is_refused && !is_normal {
         endpoint.compare_refusal();
     }
-    if way == Way::Direct && error.outcome().is_some() {
+    if way == Way::Direct && error.outcome().is_some() && !is_normal {
         endpoint.note_direct_failure(lease.proxy_protocol(), lease.begun());
     }
     if let Some(outcome) = error.outcome()

@@ -122,6 +122,10 @@ pub struct Listener {
     /// [`Timeouts::successor`](crate::Timeouts::successor).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expects_endpoint: bool,
+    /// Whether the endpoints open the port only when they need it, perhaps for one client. A refusal then ejects no
+    /// endpoint, and no probe of a host connects to the port.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub opens_on_request: bool,
     /// Clients from these networks must send a PROXY header with the original
     /// client's address. A header from any other client is treated as data.
     #[serde(default)]
@@ -454,6 +458,7 @@ mod tests {
             policy: Policy::RoundRobin,
             prefer_local: false,
             expects_endpoint: false,
+            opens_on_request: false,
             accept_proxy: Vec::new(),
             endpoints,
             tls: None,

@@ -231,6 +231,15 @@ impl Kernel {
         self.request(Change::Steer { tcp, udp }).await
     }
 
+    /// Sets the relay's socket for the TCP ports that are not open.
+    ///
+    /// # Errors
+    ///
+    /// If the kernel refuses it.
+    pub async fn steer_unlisted(&self, socket: OwnedFd) -> Result<(), KernelError> {
+        self.request(Change::SteerUnlisted(socket)).await
+    }
+
     /// Removes everything: the node leaves its cluster. No other call has an effect afterwards.
     ///
     /// # Errors
@@ -277,6 +286,7 @@ enum Change {
     Set(Wanted),
     Open(BTreeSet<Open>),
     Steer { tcp: OwnedFd, udp: OwnedFd },
+    SteerUnlisted(OwnedFd),
     Check,
     Remove,
 }
@@ -314,6 +324,10 @@ impl Owner {
                 Change::Set(wanted) => self.set(&wanted),
                 Change::Open(open) => self.open(&open),
                 Change::Steer { tcp, udp } => self.steer(&tcp, &udp),
+                Change::SteerUnlisted(socket) => self
+                    .steering
+                    .set_unlisted_socket(socket.as_fd())
+                    .map_err(KernelError::from),
                 Change::Check => self.check(),
                 Change::Remove => {
                     // The caller may have given up waiting.

@@ -47,8 +47,8 @@
 //! 3. On each host, policy rules for swarmlet's bridges select routing table 777. It makes every address of the range
 //!    local, except those of the host's own containers.
 //! 4. A BPF program (`sk_lookup`) hands each connection for such an address to one socket of the relay, regardless of
-//!    the port, if both ends are in the same network and the port is open. The relay refuses all others before the
-//!    handshake.
+//!    the port, if both ends are in the same network and the port is listed as open. For other ports, the relay asks the
+//!    tasks before the handshake, and refuses the connection unless one of them answers.
 //! 5. For a service address, the relay chooses a task with the balancer's own code: the same policies, health, retries
 //!    and drain as for published ports. For a task address, there is nothing to choose.
 //! 6. The relay of the task's host connects to the container with the client's address as source. Only connections
@@ -101,7 +101,7 @@
 //! | relay crashes | its connections are reset. New ones wait in the queue until the daemon has started another relay. |
 //! | update of a service's only task | it drains, except for idle connections (`outbound/activity.rs`). Its ports stay open, and new connections wait for the successor like clients of published ports. |
 //! | no task of a service is healthy yet | its address leads to the starting tasks. After a healthy task, it does so only for starting clients (`outbound/peers.rs`), and for all after 30 s. |
-//! | a port has opened, and the table does not list it yet | attempts get no answer instead of a refusal, and succeed when the client's kernel repeats them (`refusals/late.rs`) |
+//! | a port is open, and no table lists it | the connection takes a probe longer (`refusals/late.rs`) |
 //! | engine restarts | containers keep their addresses. With live-restore, their connections continue. |
 //! | `docker system prune` | the agent creates the network again before it starts a task |
 //! | `iptables -F` | connections through the relay continue. Those to task addresses on the same host stall until the daemon has restored a rule for each bridge, within 10 s. |

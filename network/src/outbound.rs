@@ -10,7 +10,7 @@ use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use swarmlet_lb::choice::{Chooser, Failure, Lease, Probe};
+use swarmlet_lb::choice::{Attempt, Chooser, Failure, Lease, Probe};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::TaskTracker;
@@ -68,7 +68,8 @@ impl Outbound {
             tables,
             resolver,
             links,
-            room: Arc::new(Semaphore::new(max_connections)),
+            // The socket for unlisted ports holds one permit while it waits.
+            room: Arc::new(Semaphore::new(max_connections + 1)),
             max_connections,
         }
     }
@@ -168,23 +169,42 @@ impl Outbound {
         let from = IpAddr::V4(*source.address.ip());
         let mut attempt = self.chooser.attempt(to.into(), from)?;
         loop {
-            while let Some(lease) = attempt.choose() {
-                match self.connect(source, &lease, to.port()).await {
-                    Ok(path) => {
-                        attempt.connected(&lease);
-                        return Some((path, lease));
-                    }
-                    Err(failure) => {
-                        if let Some(probe) = attempt.failed(lease, failure) {
-                            self.restore(probe);
-                        }
-                    }
-                }
+            if let Some(found) = self.try_tasks(&mut attempt, source, to.port()).await {
+                return Some(found);
+            }
+            // The lists may be outdated: another task may have opened the port since.
+            if has_unlisted_task(&self.tables.current(), to)
+                && let Some(mut any) = self.chooser.attempt((*to.ip(), ALL_PORTS).into(), from)
+                && let Some(found) = self.try_tasks(&mut any, source, to.port()).await
+            {
+                return Some(found);
             }
             if !attempt.wait(client.as_fd()).await {
                 return None;
             }
         }
+    }
+
+    async fn try_tasks(
+        self: &Arc<Self>,
+        attempt: &mut Attempt,
+        source: &End,
+        port: u16,
+    ) -> Option<(Path, Lease)> {
+        while let Some(lease) = attempt.choose() {
+            match self.connect(source, &lease, port).await {
+                Ok(path) => {
+                    attempt.connected(&lease);
+                    return Some((path, lease));
+                }
+                Err(failure) => {
+                    if let Some(probe) = attempt.failed(lease, failure) {
+                        self.restore(probe);
+                    }
+                }
+            }
+        }
+        None
     }
 
     async fn connect(&self, source: &End, lease: &Lease, port: u16) -> Result<Path, Failure> {
@@ -251,6 +271,15 @@ impl Outbound {
         link.give_back();
         answer.result()
     }
+}
+
+/// Whether the service lists the port, and has a task that gets connections and does not list it.
+fn has_unlisted_task(index: &Index, to: SocketAddrV4) -> bool {
+    let Some((_, Holder::Service(service))) = index.holder(*to.ip()) else {
+        return false;
+    };
+    let is_unlisted = |task: &Task| service.sends_to(task) && !task.listens_on(to.port());
+    service.ports.contains(&to.port()) && service.tasks.iter().any(is_unlisted)
 }
 
 /// Asks the relay of a node.

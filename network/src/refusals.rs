@@ -3,7 +3,7 @@
 //! The steering program cannot answer: the kernel finds no route for a reset from an address that no
 //! interface has. Clients would then wait for minutes, also those that only try whether a port is
 //! open. The relay therefore sees each attempt on the host's bridges, and sends the reset itself,
-//! unless the port has only just opened ([`late`]).
+//! unless a task accepts connections on the port although no table says so ([`late`]).
 
 mod late;
 
@@ -13,6 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use rustix::net::{RecvFlags, recv};
 use socket2::Socket;
 use swarmlet_bpf::{ATTEMPT_LEN, connection_attempts};
@@ -32,7 +33,7 @@ use crate::{judge, pings};
 const RETRY: Duration = Duration::from_millis(200);
 
 /// The attempts of one bridge that may wait for a task's answer. Further ones, as those of a port scan, are refused.
-const MAX_WAITING: usize = 16;
+const MAX_WAITING: usize = 64;
 
 /// For the answers of tasks. A refusal then still arrives before the client repeats its attempt.
 const ASK_TIMEOUT: Duration = Duration::from_millis(800);
@@ -150,21 +151,21 @@ async fn refuse(
         let (outbound, sender) = (Arc::clone(outbound), Arc::clone(sender));
         waiting.spawn(async move {
             let asked = listens(&outbound, &tasks, attempt.destination.port());
-            if !timeout(ASK_TIMEOUT, asked).await.unwrap_or(false) {
+            if timeout(ASK_TIMEOUT, asked).await.unwrap_or(false) {
+                attempt.admit(&packet, &sender);
+            } else {
                 attempt.refuse(&sender);
             }
         });
     }
 }
 
+/// Asks all tasks at once, because a lost host would use up the time. There must be at least one.
 async fn listens(outbound: &Outbound, tasks: &[(String, Ipv4Addr)], port: u16) -> bool {
-    for (id, address) in tasks {
-        let answer = outbound.probe(id, SocketAddr::from((*address, port))).await;
-        if answer.is_ok() {
-            return true;
-        }
-    }
-    false
+    let probes = tasks
+        .iter()
+        .map(|(id, address)| Box::pin(outbound.probe(id, SocketAddr::from((*address, port)))));
+    select_ok(probes).await.is_ok()
 }
 
 /// The first packet of a connection.
@@ -193,6 +194,16 @@ impl Attempt {
         let _ = sender.send_to(&self.reset(), &self.source.into());
     }
 
+    /// Repeats its packet through loopback, without any data. The kernel routes by the given address, not by the header.
+    fn admit(&self, packet: &[u8; ATTEMPT_LEN], sender: &Socket) {
+        // Each header has at most 60 bytes.
+        let tcp = &packet[usize::from(packet[0] & 0x0f) * 4..];
+        let header = &tcp[..TCP_HEADER_LEN.max(usize::from(tcp[12] >> 4) * 4)];
+        let syn = tcp_packet(*self.source.ip(), *self.destination.ip(), header.to_vec());
+        // The client repeats an attempt that gets no answer.
+        let _ = sender.send_to(&syn, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0).into());
+    }
+
     /// The packet that refuses the connection.
     fn reset(&self) -> Vec<u8> {
         let mut tcp = Vec::with_capacity(TCP_HEADER_LEN);
@@ -202,18 +213,19 @@ impl Attempt {
         tcp.extend(self.sequence.wrapping_add(1).to_be_bytes());
         // A header of 5 words, the flags, no window, the checksum, and no urgent data.
         tcp.extend([0x50, RESET_AND_ACK, 0, 0, 0, 0, 0, 0]);
-        let ip = ip_header(
-            TCP,
-            *self.destination.ip(),
-            *self.source.ip(),
-            Fragment::default(),
-        );
-        // The checksum also covers both addresses, the protocol and the length.
-        let addresses = &ip[IP_HEADER_LEN - 8..];
-        let checksum = checksum(&[addresses, &[0, TCP, 0, TCP_HEADER_LEN as u8], &tcp].concat());
-        tcp[16..18].copy_from_slice(&checksum.to_be_bytes());
-        [&ip[..], &tcp].concat()
+        tcp_packet(*self.destination.ip(), *self.source.ip(), tcp)
     }
+}
+
+/// Makes a packet of a TCP header.
+fn tcp_packet(source: Ipv4Addr, destination: Ipv4Addr, mut tcp: Vec<u8>) -> Vec<u8> {
+    let ip = ip_header(TCP, source, destination, Fragment::default());
+    // The checksum also covers both addresses, the protocol and the length.
+    let addresses = &ip[IP_HEADER_LEN - 8..];
+    tcp[16..18].fill(0);
+    let checksum = checksum(&[addresses, &[0, TCP, 0, tcp.len() as u8], &tcp].concat());
+    tcp[16..18].copy_from_slice(&checksum.to_be_bytes());
+    [&ip[..], &tcp].concat()
 }
 
 #[cfg(test)]

@@ -35,13 +35,15 @@ use crate::outbound::{Outbound, Published};
 use crate::refusals::Refusals;
 use crate::resolver::Resolver;
 use crate::socket;
-use crate::table::{self, Table, TaskState};
+use crate::table::{self, ALL_PORTS, Table, TaskState};
 use crate::tables::Tables;
 
 /// Names of the sockets that a successor inherits.
 pub const CONTAINERS_TCP: &str = "containers-tcp";
 /// See [`CONTAINERS_TCP`].
 pub const CONTAINERS_UDP: &str = "containers-udp";
+/// See [`CONTAINERS_TCP`].
+pub const CONTAINERS_UNLISTED: &str = "containers-unlisted";
 /// See [`CONTAINERS_TCP`].
 pub const PEERS: &str = "peers";
 
@@ -349,20 +351,16 @@ impl Owner {
             self.links.update(&table.peers, client);
         }
         if !self.retired.is_cancelled() {
-            for (name, listen) in [
-                (
-                    CONTAINERS_TCP,
-                    Self::listen_for_containers as fn(&mut Self) -> _,
-                ),
-                (CONTAINERS_UDP, Self::receive_datagrams),
-                (PEERS, Self::listen_for_peers),
-            ] {
-                if !self.listening.contains_key(name)
-                    && let Err(error) = listen(self)
-                {
-                    problems.push(error);
-                }
+            for name in [CONTAINERS_TCP, CONTAINERS_UNLISTED, CONTAINERS_UDP, PEERS] {
+                let listening = match name {
+                    _ if self.listening.contains_key(name) => Ok(()),
+                    CONTAINERS_UDP => self.receive_datagrams(),
+                    PEERS => self.listen_for_peers(),
+                    _ => self.listen_for_containers(name),
+                };
+                problems.extend(listening.err());
             }
+            problems.dedup();
             if let Err(error) = self.refusals.update(table) {
                 problems.push(format!(
                     "cannot refuse connections to closed ports: {error}"
@@ -405,13 +403,13 @@ impl Owner {
         Ok(())
     }
 
-    fn listen_for_containers(&mut self) -> Result<(), String> {
-        let listener = match self.inherited.remove(CONTAINERS_TCP) {
+    fn listen_for_containers(&mut self, name: &'static str) -> Result<(), String> {
+        let listener = match self.inherited.remove(name) {
             Some(socket) => socket::adopt(socket),
             None => socket::listen_for_containers(),
         };
         let listener = listener
-            .and_then(|listener| self.keep(CONTAINERS_TCP, listener))
+            .and_then(|listener| self.keep(name, listener))
             .map_err(|error| format!("cannot take connections of containers: {error}"))?;
         let run = Arc::clone(&self.outbound).run(listener, self.connections.clone());
         self.accept(run);
@@ -470,9 +468,15 @@ fn listeners(table: &Table) -> Vec<Listener> {
         .collect()
 }
 
-/// What the balancer's code on this node needs to choose tasks: an entry for each open port of the service's address.
+/// What the balancer's code on this node needs to choose tasks: an entry for each open port of the service's address,
+/// and one with [`ALL_PORTS`] and all tasks, for the ports that these have not listed.
 pub fn listeners_of(service: &table::Service, node: &str) -> impl Iterator<Item = Listener> {
-    service.ports.iter().filter_map(move |&port| {
+    let listed = service
+        .ports
+        .iter()
+        .copied()
+        .filter(|&port| port != ALL_PORTS);
+    listed.chain([ALL_PORTS]).filter_map(move |port| {
         Some(Listener {
             listen: ListenAddress {
                 ip: Some(service.address?.into()),
@@ -482,7 +486,8 @@ pub fn listeners_of(service: &table::Service, node: &str) -> impl Iterator<Item 
             policy: service.policy,
             prefer_local: service.prefer_local,
             // The daemon closes the port if no task is expected.
-            expects_endpoint: true,
+            expects_endpoint: service.ports.contains(&port),
+            opens_on_request: port == ALL_PORTS,
             accept_proxy: Vec::new(),
             endpoints: endpoints(service, node, port),
             tls: None,
@@ -492,7 +497,10 @@ pub fn listeners_of(service: &table::Service, node: &str) -> impl Iterator<Item 
 }
 
 fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {
-    let listening = service.tasks.iter().filter(|task| task.listens_on(port));
+    let listening = service
+        .tasks
+        .iter()
+        .filter(|task| port == ALL_PORTS || task.listens_on(port));
     listening
         .filter_map(|task| {
             let state = match task.state {

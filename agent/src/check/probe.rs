@@ -37,7 +37,7 @@ pub(super) async fn ask(
 
 /// Connects to a task. A port that expects a PROXY header gets one without a client address, because the node itself
 /// is the client.
-pub(crate) async fn connect(
+async fn connect(
     address: SocketAddr,
     proxy_protocol: Option<ProxyProtocol>,
 ) -> io::Result<TcpStream> {

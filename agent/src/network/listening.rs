@@ -1,6 +1,6 @@
 //! Finds the TCP ports on which a container accepts connections, and notices when it binds its published UDP ports.
 //!
-//! Other nodes refuse connections to all other ports, so that a script that waits for a port works. [`super::reach`]
+//! For all other ports, other nodes ask the task first, so that a script that waits for a port works. [`super::reach`]
 //! decides from the same sockets when to connect to the published TCP ports.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,7 @@
 //! Finds out whether the published TCP ports of a container answer.
 //!
-//! The node connects to each target until one connect succeeds. After that the list of listening sockets is enough, so
-//! that the program's log does not fill with empty connections. If the socket leaves the list, or if there is no list,
-//! the node connects again.
+//! The node connects to each target until one connect succeeds. After that the list of listening sockets is enough. If
+//! the socket leaves the list, or if there is no list, the node connects again. It completes no handshake.
 //!
 //! ```text
 //! closed ──a connect succeeds──> answers ──connects are refused for 5 s──> closed
@@ -16,11 +15,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swarmlet_core::model::{Probed, ProxyProtocol};
+use socket2::SockRef;
+use swarmlet_core::model::Probed;
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, timeout};
 
 use super::pace::Pace;
-use crate::check::probe;
 
 /// The container is on this host, so a connect takes microseconds unless packets are dropped.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
@@ -58,14 +58,22 @@ pub(crate) struct Target {
     pub(crate) port: u16,
     /// Where the node's balancer connects; `None` if the container was started without the port.
     pub(crate) address: Option<SocketAddr>,
-    pub(crate) proxy_protocol: Option<ProxyProtocol>,
 }
 
 impl Target {
+    /// The program sees no connection, because it may accept only one.
     async fn connect(self) -> io::Result<()> {
         let address = self.address.ok_or(io::ErrorKind::ConnectionRefused)?;
-        let connecting = probe::connect(address, self.proxy_protocol);
-        timeout(CONNECT_LIMIT, connecting).await?.map(drop)
+        let socket = match address {
+            SocketAddr::V4(_) => TcpSocket::new_v4()?,
+            SocketAddr::V6(_) => TcpSocket::new_v6()?,
+        };
+        // The kernel then holds back the last packet of the handshake, and a reset takes its place.
+        SockRef::from(&socket).set_tcp_quickack(false)?;
+        SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
+        timeout(CONNECT_LIMIT, socket.connect(address))
+            .await?
+            .map(drop)
     }
 
     fn has_port_of(&self, socket: &SocketAddr) -> bool {

@@ -1,6 +1,5 @@
 use std::ops::Range;
 
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
 use super::*;
@@ -14,7 +13,6 @@ fn target(port: u16) -> Target {
     Target {
         port,
         address: Some((Ipv4Addr::new(172, 17, 0, 2), port).into()),
-        proxy_protocol: None,
     }
 }
 
@@ -172,23 +170,20 @@ fn every_port_of_a_range_is_tried_before_the_first_report() {
 }
 
 #[tokio::test]
-async fn a_connect_sends_the_header_that_the_port_expects() {
+async fn a_connect_leaves_the_port_to_its_first_client() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let open = Target {
         port: 80,
         address: Some(listener.local_addr().unwrap()),
-        proxy_protocol: Some(ProxyProtocol::V1),
     };
     let missing = Target {
         port: 90,
         address: None,
-        ..open
     };
     let mut prober = Prober::new(&[open, missing], None, Instant::now());
     prober.connect(&[]).await;
     assert_eq!(prober.report(None, Instant::now()), closed(&[90]));
-    let (mut stream, _) = listener.accept().await.unwrap();
-    let mut received = String::new();
-    stream.read_to_string(&mut received).await.unwrap();
-    assert_eq!(received, "PROXY UNKNOWN\r\n");
+    let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (_, first) = listener.accept().await.unwrap();
+    assert_eq!(first, client.local_addr().unwrap());
 }

@@ -144,6 +144,7 @@ fn serving(task: &Task) -> Kind {
         policy: LbPolicy::RoundRobin,
         prefer_local: false,
         expects_endpoint: false,
+        opens_on_request: false,
         options: Default::default(),
         endpoints: vec![endpoint(task, 1), endpoint(&fake::task(6, |_| {}), 3)],
     };

@@ -10,7 +10,7 @@ use super::container::TaskSpec;
 use super::id::{NodeId, ServiceId, TaskId};
 use super::network::TaskNetwork;
 use super::ports::{PortMode, PortSpec, Protocol};
-use super::reach::Probed;
+use super::reach::{Probed, Reach};
 use super::settings::RestartCondition;
 use super::shared::Shared;
 use super::time::{Timestamp, Version};
@@ -167,7 +167,8 @@ impl Task {
     pub fn has_opened(&self, protocol: Protocol, port: u16) -> bool {
         let container = self.status.container.as_ref();
         match protocol {
-            Protocol::Tcp => self.listens_on(port),
+            // A port that the container redirects has no socket, and the list of sockets may be late.
+            Protocol::Tcp => self.listens_on(port) || self.reach(port) == Reach::Answers,
             Protocol::Udp => container.is_none_or(|container| !container.unbound.contains(&port)),
         }
     }

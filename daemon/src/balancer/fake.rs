@@ -152,6 +152,7 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
         policy: Default::default(),
         prefer_local: false,
         expects_endpoint: false,
+        opens_on_request: false,
         accept_proxy: Vec::new(),
         endpoints: endpoints.split_whitespace().map(endpoint).collect(),
         tls: None,

@@ -91,6 +91,7 @@ fn listener(
         policy: policy(listener.policy),
         prefer_local: listener.prefer_local,
         expects_endpoint: listener.expects_endpoint,
+        opens_on_request: listener.opens_on_request,
         accept_proxy: accept_proxy.iter().map(network).collect(),
         endpoints: endpoints.collect(),
         tls: tls.as_ref().map(|tls| table::Tls {

@@ -192,7 +192,7 @@ impl Planner<'_> {
                 .then_some(Place::Container(address))
         };
         let services = network.services.iter();
-        for listener in services.flat_map(|service| listeners_of(service, node)) {
+        for listener in services.flat_map(|service| service_listeners(service, node)) {
             let places: Vec<_> = listener.endpoints.iter().map(place).collect();
             let open = vec![listener.listen.port];
             let ip = listener.listen.ip.and_then(ipv4);
@@ -281,6 +281,26 @@ impl Planner<'_> {
     }
 }
 
+/// The listeners of a service's address. If all tasks are on this host, the kernel also tries them for the ports that they
+/// have not listed. The relay would connect from the bridge's address, and FTP refuses data from a second address.
+fn service_listeners(service: &table::Service, node: &str) -> Vec<Listener> {
+    let mut listeners: Vec<Listener> = listeners_of(service, node).collect();
+    let Some(unlisted) = listeners.pop() else {
+        return listeners;
+    };
+    let is_local = service.tasks.iter().all(|task| task.node == node);
+    for closed in listeners
+        .iter_mut()
+        .filter(|one| is_local && one.endpoints.is_empty())
+    {
+        closed.endpoints.clone_from(&unlisted.endpoints);
+    }
+    if unlisted.expects_endpoint || (is_local && !listeners.is_empty()) {
+        listeners.push(unlisted);
+    }
+    listeners
+}
+
 /// What only the balancer or the relay can do for a listener.
 fn needs_process(listener: &Listener, compared: &BTreeSet<String>) -> Option<Hold> {
     // Without `..`, so that a new setting cannot be forgotten here.
@@ -291,6 +311,7 @@ fn needs_process(listener: &Listener, compared: &BTreeSet<String>) -> Option<Hol
         prefer_local,
         // Without turns, and after the last refusal, the host's stack gets the connection.
         expects_endpoint: _,
+        opens_on_request: _,
         accept_proxy,
         endpoints,
         tls,

@@ -108,7 +108,11 @@ pub(super) fn status(
             },
             cause => forwarding(cause, process(chosen)),
         };
-        status.listeners.push(listener(chosen, forwarding, ledger));
+        let listener = listener(chosen, forwarding, ledger);
+        // Most services have an entry for their unlisted ports, and few use it.
+        if chosen.listen.port != ListenAddress::ALL_PORTS || listener.traffic.connections > 0 {
+            status.listeners.push(listener);
+        }
     }
     for chosen in withdrawn(planned, ledger) {
         let forwarding = forwarding(Some(Cause::Withdrawn), process(&chosen));

@@ -6,6 +6,7 @@
 mod applications;
 mod firewalls;
 mod mtu;
+mod on_request;
 pub(crate) mod private;
 mod rewound;
 mod stack;

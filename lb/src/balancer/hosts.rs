@@ -129,7 +129,8 @@ impl Hosts {
     fn find_witnesses(&self, table: &Table) {
         let mut found: HashMap<&str, Vec<Witness>> = HashMap::new();
         let listeners = table.listeners.iter();
-        let tcp = listeners.filter(|one| one.listen.protocol == Protocol::Tcp);
+        let tcp =
+            listeners.filter(|one| one.listen.protocol == Protocol::Tcp && !one.opens_on_request);
         for endpoint in tcp.flat_map(|one| &one.endpoints) {
             if let Some(host) = &endpoint.host
                 && endpoint.state == EndpointState::Ready

@@ -31,6 +31,7 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
         policy: Policy::RoundRobin,
         prefer_local: false,
         expects_endpoint: false,
+        opens_on_request: false,
         accept_proxy: Vec::new(),
         endpoints: vec![table::Endpoint {
             id: "a".to_owned(),

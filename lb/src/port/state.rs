@@ -20,6 +20,7 @@ use crate::{
 pub(super) struct Choice {
     pub(super) policy: Policy,
     pub(super) prefer_local: bool,
+    pub(super) opens_on_request: bool,
     pub(super) rotation: Rotation,
     /// In the order of the table.
     pub(super) endpoints: Vec<EndpointKey>,

@@ -70,6 +70,7 @@ fn listener(endpoints: Vec<table::Endpoint>) -> Listener {
         policy: Policy::RoundRobin,
         prefer_local: false,
         expects_endpoint: false,
+        opens_on_request: false,
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,
@@ -118,6 +119,21 @@ async fn drained_is_told_once_when_the_last_connection_ends() {
         Event::Missed { count: 7 },
         "told only once"
     );
+}
+
+#[test]
+fn a_port_that_opens_on_request_ejects_only_silent_endpoints() {
+    let (mut subject, key) = (Subject::new(), EndpointKey(1));
+    subject.update(&[("a", Ready)]);
+    let earlier = subject.port.observe(key, Outcome::Refused, "").unwrap();
+    subject.apply(&Listener {
+        opens_on_request: true,
+        ..listener(vec![endpoint("a")])
+    });
+    assert!(!subject.port.wants_probe(&earlier));
+    let outcomes = [Outcome::Refused, Outcome::Unanswered, Outcome::Unanswered];
+    let probed = outcomes.map(|outcome| subject.port.observe(key, outcome, "").is_some());
+    assert_eq!(probed, [false, false, true]);
 }
 
 #[tokio::test]

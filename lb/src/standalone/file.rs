@@ -340,6 +340,7 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
         policy: raw.policy,
         prefer_local: raw.prefer_local,
         expects_endpoint: false,
+        opens_on_request: false,
         accept_proxy: raw.accept_proxy.clone(),
         endpoints: raw
             .endpoints

@@ -191,6 +191,7 @@ pub(crate) fn listener(port: u16, endpoints: Vec<Endpoint>) -> Listener {
         policy: Policy::RoundRobin,
         prefer_local: false,
         expects_endpoint: false,
+        opens_on_request: false,
         accept_proxy: Vec::new(),
         endpoints,
         tls: None,

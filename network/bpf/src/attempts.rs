@@ -1,7 +1,7 @@
 //! Shows the first packet of each TCP connection that arrives at an interface.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
 use rustix::net::netdevice::name_to_index;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
@@ -26,6 +26,22 @@ pub fn connection_attempts(interface: &str) -> io::Result<OwnedFd> {
     let index = name_to_index(&socket, interface)?;
     syscall::bind_to_interface(&socket, index)?;
     Ok(socket)
+}
+
+/// Makes a listening TCP socket drop every SYN that has not come through loopback. Recent kernels ask for CAP_NET_ADMIN.
+pub(crate) fn admit_only_loopback(listener: BorrowedFd<'_>) -> io::Result<()> {
+    const INTERFACE: u32 = (libc::SKF_AD_OFF + libc::SKF_AD_IFINDEX).cast_unsigned();
+    let program = [
+        // Packets begin with the TCP header. Accepted sockets inherit the filter, so all but SYNs pass.
+        SockFilter::new(0x30, 0, 0, 13),
+        SockFilter::new(0x45, 0, 2, 0x02),
+        // Loopback is the first interface of every network namespace.
+        SockFilter::new(0x20, 0, 0, INTERFACE),
+        SockFilter::new(0x15, 0, 1, 1),
+        SockFilter::new(0x06, 0, 0, u32::MAX),
+        SockFilter::new(0x06, 0, 0, 0),
+    ];
+    SockRef::from(&listener).attach_filter(&program)
 }
 
 /// A classic BPF program: code, relative jumps if true and if false, operand.

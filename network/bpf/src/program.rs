@@ -4,7 +4,7 @@
 //! ```text
 //! range = ranges[destination]                         none, or an address of this host: pass
 //! ranges[source] must be `range`                      else drop; any range may ask for credentials
-//! open[destination, port or all, protocol] must exist else drop
+//! open[destination, port or all, protocol] must exist else drop UDP; TCP gets the socket for unlisted ports
 //! socket = sockets[protocol]                          none: drop
 //! assign(socket)
 //! ```
@@ -88,6 +88,9 @@ pub(crate) fn open_key(open: &Open) -> [u8; 8] {
     key
 }
 
+/// The key of the socket for TCP ports that are not listed as open.
+pub(crate) const UNLISTED_SOCKET: i32 = 2;
+
 /// The key of a protocol's socket.
 pub(crate) fn socket_key(protocol: Protocol) -> [u8; 4] {
     match protocol {
@@ -131,7 +134,10 @@ pub(crate) fn assemble(ranges: RawFd, open: RawFd, sockets: RawFd) -> Vec<Instru
     code.jump_unless(0, 0, Label::Take);
     code.store_half_value(-4, 0);
     code.look_up(open, -8);
-    code.jump_if(0, 0, Label::Drop);
+    code.jump_unless(0, 0, Label::Take);
+    code.jump_unless(protocol, i32::from(IPPROTO_TCP), Label::Drop);
+    code.store_value(-4, UNLISTED_SOCKET);
+    code.jump_if(protocol, i32::from(IPPROTO_TCP), Label::Look);
 
     code.label(Label::Take);
     code.store_value(-4, 0);

@@ -14,7 +14,10 @@ use rustix::mount::{MountFlags, mount};
 
 use crate::BpfError;
 use crate::address::{Open, Protocol, Range};
-use crate::program::{THIS_HOST, address_key, assemble, open_key, range_key, socket_key};
+use crate::attempts::admit_only_loopback;
+use crate::program::{
+    THIS_HOST, UNLISTED_SOCKET, address_key, assemble, open_key, range_key, socket_key,
+};
 use crate::syscall::{self, Kind, Map};
 
 /// Where systemd mounts the BPF file system.
@@ -150,9 +153,25 @@ impl Steering {
     ///
     /// If the kernel refuses the socket.
     pub fn set_socket(&self, protocol: Protocol, socket: BorrowedFd<'_>) -> Result<(), BpfError> {
+        self.assign(socket_key(protocol), socket)
+    }
+
+    /// Sets the socket that gets connections to all other TCP ports. From then on, it accepts only SYNs that this
+    /// host has repeated through loopback.
+    ///
+    /// # Errors
+    ///
+    /// If the kernel refuses the socket.
+    pub fn set_unlisted_socket(&self, socket: BorrowedFd<'_>) -> Result<(), BpfError> {
+        admit_only_loopback(socket)
+            .map_err(BpfError::system("filter connections to unlisted ports"))?;
+        self.assign(UNLISTED_SOCKET.to_ne_bytes(), socket)
+    }
+
+    fn assign(&self, key: [u8; 4], socket: BorrowedFd<'_>) -> Result<(), BpfError> {
         let descriptor = u64::from(socket.as_raw_fd().cast_unsigned());
         self.sockets
-            .set(&socket_key(protocol), &descriptor.to_ne_bytes())
+            .set(&key, &descriptor.to_ne_bytes())
             .map_err(BpfError::system("steer connections to the relay"))
     }
 
@@ -213,7 +232,7 @@ impl Maps {
             Ok(Self {
                 ranges: Map::create(Kind::LongestPrefix, "swarmlet_ranges", MAX_RANGES)?,
                 open: Map::create(Kind::Hash, "swarmlet_open", MAX_OPEN)?,
-                sockets: Map::create(Kind::Sockets, "swarmlet_socks", 2)?,
+                sockets: Map::create(Kind::Sockets, "swarmlet_socks", 3)?,
             })
         };
         create().map_err(BpfError::system("create the maps of the container network"))

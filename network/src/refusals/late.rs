@@ -1,21 +1,24 @@
-//! Decides whether a port that the table does not list may have opened a moment ago. Pure.
+//! Decides which tasks are asked about a port that no table lists: a task may have just opened it, or redirect it. Pure.
 //!
-//! The news of an open port needs a second or two to reach all hosts. A program may tell its peers sooner: the new
-//! leader of ZooKeeper opens a port, and its followers give up after half a second of refusals. So the task is asked
-//! first. If it listens, the attempt gets no answer, and the client's kernel repeats it after a second.
+//! The news of an open port needs a second or more to reach all hosts, and an FTP client connects within a millisecond.
+//! Accepting every connection would break scripts that wait for a port. So the tasks are asked before the handshake:
+//!
+//! 1. The steering program hands the SYN to the relay's socket for unlisted ports, whose filter drops it.
+//! 2. The relay sees the SYN on the bridge, and probes the tasks. Their programs see no connection.
+//! 3. If a task answers, the relay repeats the SYN through loopback, which the filter admits. Otherwise it sends a reset.
+//! 4. The relay accepts the connection, and judges and carries it like any other.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
+
+use swarmlet_lb::choice::MAX_SEARCHED;
 
 use super::Attempt;
 use crate::index::{Holder, Index};
 use crate::judge;
 use crate::table::{Task, TaskState};
 
-/// The tasks of a service that are asked. Its replicas open the same ports.
-const MAX_TASKS: usize = 3;
-
-/// How often one attempt may stay without an answer, which takes 4 to 15 s. Without managers, the news never comes.
+/// How often one attempt may stay without an answer, which takes 4 to 15 s. A daemon of version 0.3 admits none.
 const MAX_DELAYS: usize = 4;
 
 /// The attempts that are remembered. Forgetting one only delays its refusal.
@@ -37,7 +40,7 @@ impl Doubts {
             self.0.pop_front();
         }
         self.0.push_back(attempt);
-        let tasks = tasks.into_iter().take(MAX_TASKS);
+        let tasks = tasks.into_iter().take(MAX_SEARCHED);
         tasks.map(|task| (task.id.clone(), task.address)).collect()
     }
 }

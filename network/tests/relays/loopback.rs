@@ -395,6 +395,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
         policy: lb::Policy::default(),
         prefer_local: false,
         expects_endpoint: false,
+        opens_on_request: false,
         accept_proxy: Vec::new(),
         endpoints: vec![lb::Endpoint {
             id: "db2".to_owned(),

@@ -72,6 +72,7 @@ impl From<&Listener> for v1::Listener {
             policy: v1::LbPolicy::from(listener.policy).into(),
             prefer_local: listener.prefer_local,
             expects_endpoint: listener.expects_endpoint,
+            opens_on_request: listener.opens_on_request,
             endpoints: messages(&listener.endpoints),
             ..options
         }
@@ -95,6 +96,7 @@ impl TryFrom<v1::Listener> for Listener {
             policy: enumeration::<v1::LbPolicy, _>("policy", message.policy)?,
             prefer_local: message.prefer_local,
             expects_endpoint: message.expects_endpoint,
+            opens_on_request: message.opens_on_request,
             endpoints: list("endpoints", message.endpoints)?,
         })
     }

@@ -4043,6 +4043,9 @@ pub struct Listener {
     /// Whether clients wait while no endpoint accepts them.
     #[prost(bool, tag = "14")]
     pub expects_endpoint: bool,
+    /// Whether no task keeps the port open, so that a refusal says nothing about a task.
+    #[prost(bool, tag = "470")]
+    pub opens_on_request: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {

@@ -73,7 +73,6 @@ impl Entry {
         let target = |port| Target {
             port,
             address: address(port, container, advertise),
-            proxy_protocol: self.proxy_protocol(port),
         };
         let targets: Vec<Target> = task.tcp_targets().map(target).collect();
         let place = match container.address {

@@ -15,10 +15,12 @@
 //! 4. A task that is to stop leaves the table first. `core::drain` lets it stop once every ready node has acknowledged
 //!    the table and the task's connections have ended, or after the deadlines.
 //! 5. The table says whether clients that find no task wait for one: see `successor`.
+//! 6. Reports of open ports only choose among tasks, and close no port: see `on_request`.
 
 mod containers;
 mod https;
 mod identity;
+mod on_request;
 mod served;
 mod split;
 mod successor;
@@ -36,6 +38,7 @@ use crate::state::State;
 pub use containers::{NetworkService, NetworkTable, NetworkTask, NetworkTaskState, Relay};
 pub use https::{Https, Passwords, Redirect, ServerCertificate};
 pub use identity::TaskIdentity;
+use on_request::Usage;
 pub use served::{Served, served};
 pub use split::Split;
 pub use zones::{NodeZone, Zones};
@@ -102,6 +105,8 @@ pub struct Listener {
     pub prefer_local: bool,
     /// Whether clients wait while no endpoint accepts them, because a task serves or is about to.
     pub expects_endpoint: bool,
+    /// Whether no task keeps the port open, so that a refusal says nothing about a task.
+    pub opens_on_request: bool,
     /// How the balancer treats the port's clients.
     pub options: PortOptions,
     /// The tasks behind it, sorted by task.
@@ -141,8 +146,8 @@ pub enum EndpointState {
 
 /// Derives the table from the tasks.
 ///
-/// An endpoint is a task that runs, listens on the port, has been healthy if it has a check, and has not been told to
-/// stop. Its node must be ready, or silent if no ready node serves. A service that is being removed has
+/// An endpoint is a task that runs, has opened the port or may open it on request, has been healthy if it has a check,
+/// and has not been told to stop. Its node must be ready, or silent if no ready node serves. A service that is being removed has
 /// no listener any more, so its port is free at once.
 #[must_use]
 pub fn derive(state: &State) -> Table {
@@ -196,9 +201,10 @@ fn serving_nodes(state: &State, service: &ServiceId) -> &'static [NodeState] {
 
 fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
     let serving = serving_nodes(state, &service.id);
+    let usage = on_request::usage(state, service, port);
     let tasks = state.tasks_of(&service.id);
     let mut endpoints: Vec<Endpoint> = tasks
-        .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port))
+        .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port, usage))
         .collect();
     endpoints.sort_by(|a, b| a.task.cmp(&b.task));
     split::hold_back(state, service, port, &mut endpoints);
@@ -215,13 +221,18 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         service_name: service.spec.name.clone(),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
-        expects_endpoint: is_served || successor::is_expected(state, service),
+        expects_endpoint: match usage {
+            Usage::KeptOpen => is_served || successor::is_expected(state, service),
+            Usage::Unopened => successor::is_expected(state, service),
+            Usage::ComesAndGoes => false,
+        },
+        opens_on_request: usage != Usage::KeptOpen,
         options: port.options.clone(),
         endpoints,
     }
 }
 
-fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
+fn endpoint(node: &Node, task: &Task, port: &PortSpec, usage: Usage) -> Option<Endpoint> {
     let port = port_of(task, port);
     let host = task.status.ports.iter().find(|found| {
         found.target == port.target
@@ -229,8 +240,8 @@ fn endpoint(node: &Node, task: &Task, port: &PortSpec) -> Option<Endpoint> {
             && found.mode == PortMode::Ingress
     })?;
     let container = task.status.container.as_ref();
-    // On other nodes, the engine's port proxy would accept connections and reset them.
-    let is_open = task.has_opened(port.protocol, port.target);
+    let is_open = task.has_opened(port.protocol, port.target)
+        || (usage != Usage::KeptOpen && on_request::has_started(task));
     Some(Endpoint {
         task: task.id.clone(),
         node: node.id.clone(),

@@ -613,3 +613,40 @@ fn containers_wait_for_a_restart_and_a_removed_task_drains_by_a_later_table() {
         assert_eq!(stopped.len(), expected);
     }
 }
+
+#[test]
+fn reports_choose_among_tasks_and_close_no_port() {
+    const DATA: [u16; 5] = [31_000, 31_001, 31_002, 31_003, 31_004];
+    let mut world = world(2);
+    create_default(&mut world);
+    let mut ftp = spec("ftp", 2);
+    ftp.ports = Vec::from_iter(
+        [21, 80]
+            .into_iter()
+            .chain(DATA)
+            .map(|port| ingress(port, port)),
+    );
+    world.create(1, ftp);
+    world.settle();
+    let tasks = world.members();
+    // For the ports 21, 80 and 31000: the ready tasks, `?` if it opens on request, and `w` if clients wait.
+    let mut check = |closed: [&[u16]; 2], expected: &str| {
+        for (task, closed) in tasks.iter().zip(closed) {
+            world.probe(&task.id, &[closed, &DATA].concat());
+        }
+        let table = derive(&world.state);
+        let shown = table.listeners[..3].iter().map(|listener| {
+            let endpoints = listener.endpoints.iter();
+            let ready = endpoints.filter(|one| one.state == EndpointState::Ready);
+            let request = if listener.opens_on_request { "?" } else { "" };
+            let wait = if listener.expects_endpoint { "w" } else { "" };
+            format!("{}{request}{wait}", ready.count())
+        });
+        assert_eq!(Vec::from_iter(shown).join(" "), expected, "{closed:?}");
+    };
+    check([&[21, 80], &[21, 80]], "0 0 0");
+    check([&[80], &[21, 80]], "1w 1? 1?");
+    check([&[80], &[80]], "2w 2? 2?");
+    check([&[], &[80]], "2w 1w 2?");
+    check([&[], &[]], "2w 2w 2?");
+}

@@ -34,6 +34,7 @@ fn tables_are_translated() {
         policy: LbPolicy::LeastConn,
         prefer_local: true,
         expects_endpoint: false,
+        opens_on_request: false,
         options: PortOptions {
             accept_proxy: vec!["10.0.0.0/8".parse().unwrap()],
             ..PortOptions::default()

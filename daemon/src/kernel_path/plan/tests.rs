@@ -266,14 +266,18 @@ fn auto_takes_only_services_of_this_host_and_names_no_other() {
         tables
     };
     let local = automatic(None, "a1 a2");
-    check(&local, &["a1 a2"], None);
+    // The second front is for the ports that no task has listed.
+    check(&local, &["a1 a2", "a1 a2"], None);
+    let mut closed = automatic(None, "a1");
+    back(&mut closed).services[0].ports.push(9090);
+    check(&closed, &["a1", "a1", "a1"], None);
     assert!(local.is_wanted() && plan(&local, &[]).plan.peers.is_empty());
     assert!(!automatic(None, "a1 b2").is_wanted());
 
     // A port has made the other hosts peers.
     let mut mixed = automatic(Some("b9"), "a1");
     back(&mut mixed).services.extend(network("a2 b3").services);
-    check(&mixed, &["b9", "a1", ""], Some(Hold::OtherHost));
+    check(&mixed, &["b9", "a1", "a1", ""], Some(Hold::OtherHost));
     assert!(
         plan(&mixed, &[])
             .plan

@@ -46,6 +46,7 @@ impl Subject {
             policy: Policy::RoundRobin,
             prefer_local: false,
             expects_endpoint,
+            opens_on_request: false,
             accept_proxy: Vec::new(),
             endpoints: ready.iter().map(endpoint).collect(),
             tls: None,

@@ -518,6 +518,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
             policy: lb.0,
             prefer_local: lb.1[0],
             expects_endpoint: lb.1[1],
+            opens_on_request: lb.1[0] != lb.1[1],
             options: lb.2,
             endpoints,
         });
