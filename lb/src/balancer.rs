@@ -32,8 +32,8 @@ use crate::{
     settings::Settings,
     shared::Shared,
     status::{
-        Ack, PortError, ProgramFile, RecentRequest, RemovedEndpoint, RequestQuery, Served, Status,
-        Summary,
+        Ack, OutlierReason, PortError, ProgramFile, RecentRequest, RemovedEndpoint, RequestQuery,
+        Served, Status, Summary,
     },
     table::{ListenAddress, Protocol, Table, TableError},
     udp::Udp,
@@ -245,6 +245,8 @@ impl Balancer {
                     let _ = reply.send(self.summary());
                 }
                 Some(Command::Served(reply)) => {
+                    // The daemon asks regularly. On a port without clients, nothing else ends an avoidance.
+                    self.avoided();
                     let _ = reply.send(
                         self.published
                             .values()
@@ -492,8 +494,14 @@ impl Balancer {
                 .collect(),
             splits: self.shared.splits.load().counts(),
             failed_hosts: self.hosts.take_failed(),
+            avoided: self.avoided(),
             extension: None,
         }
+    }
+
+    fn avoided(&self) -> Vec<(String, OutlierReason)> {
+        let published = self.ports().flat_map(Port::avoided);
+        published.chain(self.chooser.avoided()).collect()
     }
 
     fn removed_in_use(&mut self) -> Vec<RemovedEndpoint> {

@@ -22,7 +22,7 @@ use crate::{
     probe::Probing,
     select::EndpointKey,
     shared::Shared,
-    status::RemovedEndpoint,
+    status::{OutlierReason, RemovedEndpoint},
     table::{ListenAddress, Listener},
 };
 
@@ -171,6 +171,14 @@ impl Chooser {
         }
     }
 
+    pub(crate) fn avoided(&self) -> Vec<(String, OutlierReason)> {
+        let ports = self.0.ports.load();
+        ports
+            .values()
+            .flat_map(|known| known.port.avoided())
+            .collect()
+    }
+
     /// Endpoints that are draining, or have left the table but still have connections.
     pub(crate) fn leaving(&self) -> Vec<RemovedEndpoint> {
         let removed = self.0.removed();
@@ -271,6 +279,7 @@ impl Lease {
     /// Records that the endpoint has reset the connection.
     pub fn count_reset(&self) {
         self.counted.endpoint().compare_reset();
+        self.counted.note_endpoint_end();
     }
 
     /// Says whether a drain must wait for the connection from now on.
@@ -360,9 +369,11 @@ mod tests {
                 state: EndpointState::Ready,
                 host: None,
                 is_private: false,
+                version: 0,
             }],
             tls: None,
             route: None,
+            outlier_detection: false,
         };
         chooser.update(vec![
             listener(80, "one"),

@@ -213,7 +213,7 @@ fn assert_survives<T: Serialize + DeserializeOwned>(json: &[u8]) -> Option<T> {
 /// The ports of a valid table choose only their own ready endpoints.
 fn assert_obeyed(table: &Table) {
     for listener in &table.listeners {
-        let port = Port::new(listener.listen, Hub::new());
+        let port = Arc::new(Port::new(listener.listen, Hub::new()));
         let mut last = 0;
         port.update(listener, |listed| {
             last += 1;

@@ -14,7 +14,8 @@
 //! Where to start reading:
 //!
 //! * [`table`]: the balancer's input, published ports and their endpoints;
-//! * `select` and `health`: pure decisions, which endpoint is next and which one is ejected;
+//! * `select`, `health` and `outlier`: pure decisions, which endpoint is next, which one is ejected, and which one is
+//!   avoided;
 //! * `port`: one published port, with its choices and counters, and clients that wait for an endpoint;
 //! * `balancer`: the task that owns the table and the listeners;
 //! * `connection`: one forwarded connection as a pure state machine;
@@ -88,6 +89,8 @@ mod https;
 #[cfg(target_os = "linux")]
 pub mod metrics;
 pub mod network;
+#[cfg(target_os = "linux")]
+mod outlier;
 #[cfg(target_os = "linux")]
 pub mod pages;
 #[cfg(target_os = "linux")]

@@ -8,6 +8,7 @@
 mod affinity;
 mod endpoint;
 mod finished;
+mod outliers;
 mod persistence;
 mod requests;
 mod split;
@@ -39,6 +40,7 @@ pub(crate) use self::{
 };
 use self::{
     endpoint::Counters,
+    outliers::Outliers,
     requests::Requests,
     state::{Choice, Tracked},
     wait::Gap,
@@ -60,7 +62,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Port {
     listen: ListenAddress,
-    counters: Arc<Counters>,
+    counters: Counters,
     accepted: AtomicU64,
     unserved: AtomicU64,
     refused: AtomicU64,
@@ -93,7 +95,7 @@ impl Port {
     pub(crate) fn new(listen: ListenAddress, events: Hub) -> Self {
         Self {
             listen,
-            counters: Arc::default(),
+            counters: Counters::default(),
             accepted: AtomicU64::new(0),
             unserved: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -111,6 +113,7 @@ impl Port {
                 tracked: HashMap::new(),
                 gap: Gap::default(),
                 groups: None,
+                outliers: Outliers::new(),
             }),
         }
     }
@@ -163,6 +166,7 @@ impl Port {
                     reason: String::new(),
                     host_lost: false,
                     silent: false,
+                    avoided: None,
                 });
             tracked.weight = listed.weight;
             tracked.local = listed.local;
@@ -174,13 +178,16 @@ impl Port {
             }
             let key = tracked.endpoint.key;
             if listed.state == EndpointState::Draining || (forgives && !tracked.host_lost) {
+                if tracked.health.is_ejected() {
+                    choice.rotation.restore(key);
+                }
                 tracked.health.reset();
-                choice.rotation.restore(key);
             }
             choice.endpoints.push(key);
             choice.tracked.insert(key, tracked);
         }
         choice.rotation.update(&choice.candidates());
+        choice.update_outliers(listener);
         let ready = [&before[..], &choice.ready()];
         choice
             .gap
@@ -207,6 +214,7 @@ impl Port {
         choice.endpoints.clear();
         choice.rotation.update(&[]);
         choice.gap = Gap::default();
+        choice.outliers = Outliers::new();
         let removed: Vec<_> = choice.tracked.drain().map(|(_, t)| t.endpoint).collect();
         for endpoint in &removed {
             endpoint.leave();
@@ -218,35 +226,30 @@ impl Port {
     /// endpoints in `tried`. `source` returns the client's address; it is called
     /// only if the policy needs it.
     pub(crate) fn choose(
-        &self,
+        self: &Arc<Self>,
         tried: &[EndpointKey],
         source: impl FnOnce() -> Option<IpAddr>,
     ) -> Option<Lease> {
         let mut guard = self.lock();
         let choice = &mut *guard;
-        let source = match choice.policy {
-            Policy::SourceHash => source().map_or(0, hash_of),
-            Policy::RoundRobin | Policy::LeastConn => 0,
-        };
+        choice.refresh_outliers();
+        let is_sticky = choice.policy == Policy::SourceHash;
+        let client = is_sticky.then(|| source().map_or(0, hash_of));
+        let source = client.unwrap_or(0);
         let with_mates = choice.with_mates_of_silent(tried);
         let elsewhere = with_mates.and_then(|avoided| {
             let trusted = choice.choose(&choice.with_suspects(&avoided), source);
             trusted.or_else(|| choice.choose(&avoided, source))
         });
         let key = elsewhere.or_else(|| choice.choose(tried, source))?;
-        let tracked = choice.tracked.get(&key)?;
-        Some(Lease::new(
-            Arc::clone(&tracked.endpoint),
-            tracked.proxy_protocol,
-            Arc::clone(&self.counters),
-        ))
+        Lease::new(self, choice, key, client.map(|hash| hash as u8))
     }
 
     /// Prefers an endpoint that was not tried. If there is none, retries an
     /// endpoint that did not answer, because a SYN may have been lost. An
     /// endpoint that refused will refuse again, so it is not retried.
     pub(crate) fn choose_again(
-        &self,
+        self: &Arc<Self>,
         failed: &[EndpointKey],
         refused: &[EndpointKey],
         source: impl Fn() -> Option<IpAddr>,
@@ -459,7 +462,8 @@ impl Port {
 
     /// The endpoints in the order of the table.
     pub(crate) fn endpoints(&self) -> Vec<EndpointStatus> {
-        let choice = self.lock();
+        let mut choice = self.lock();
+        choice.refresh_outliers();
         choice
             .endpoints
             .iter()

@@ -12,12 +12,17 @@
 //! last chosen endpoint. So a table that does not change this port does not
 //! change its order. If each table restarted the ring, frequent changes would
 //! favour the first endpoint.
+//!
+//! Outlier detection can take endpoints out of the rotation, and shuffle the turns.
 
 mod local;
 mod spread;
 mod turns;
 
+use std::collections::{BTreeMap, HashMap};
+
 pub(crate) use self::spread::hash;
+use self::spread::mix;
 pub use self::turns::turns;
 use crate::table::EndpointState;
 
@@ -37,6 +42,25 @@ pub(crate) struct Candidate {
     pub(crate) state: EndpointState,
 }
 
+/// Which clients do not get an outlier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Avoided {
+    /// Sticky clients stay.
+    ByNewClients,
+    ByAll,
+}
+
+/// How turns are given.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Order {
+    #[default]
+    InTurn,
+    /// Each round has a random order. The shares stay exact.
+    Shuffled,
+    /// Each turn is drawn at random, regardless of weights and of local endpoints.
+    Even,
+}
+
 /// The order in which a port's endpoints are chosen.
 #[derive(Debug, Clone)]
 pub(crate) struct Rotation {
@@ -53,6 +77,10 @@ pub(crate) struct Rotation {
     /// Cached result of [`Rotation::is_panicking`], which changes only with the
     /// members.
     panicking: bool,
+    order: Order,
+    /// The state of the generator for shuffled turns.
+    draws: u64,
+    has_unseen_ejections: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -63,6 +91,7 @@ struct Member {
     local: bool,
     state: EndpointState,
     ejected: bool,
+    avoided: Option<Avoided>,
     credit: i64,
 }
 
@@ -76,18 +105,29 @@ impl Rotation {
             next_retry: 0,
             start,
             panicking: false,
+            order: Order::InTurn,
+            draws: start,
+            has_unseen_ejections: false,
         }
     }
 
     /// Applies the candidates from a table. Endpoints that stay keep their
-    /// ejections.
+    /// ejections, unless they drain.
     pub(crate) fn update(&mut self, candidates: &[Candidate]) {
         self.change(|rotation| {
-            rotation.remove_all_but(candidates);
+            let mut listed: HashMap<_, _> = candidates.iter().map(|one| (one.key, one)).collect();
+            rotation.retain(|key| listed.contains_key(&key));
             let was_empty = rotation.members.is_empty();
-            for candidate in candidates {
-                rotation.insert_or_change(candidate);
+            for member in &mut rotation.members {
+                if let Some(candidate) = listed.remove(&member.key) {
+                    member.weight = candidate.weight;
+                    member.local = candidate.local;
+                    member.state = candidate.state;
+                    member.ejected &= member.is_ready();
+                }
             }
+            let new = candidates.iter().filter_map(|one| listed.remove(&one.key));
+            rotation.members.extend(new.map(Member::new));
             if was_empty && !rotation.members.is_empty() {
                 let len = rotation.members.len() as u64;
                 rotation.next = usize::try_from(rotation.start % len).unwrap_or(0);
@@ -104,6 +144,27 @@ impl Rotation {
     /// Returns an ejected endpoint to its old place.
     pub(crate) fn restore(&mut self, key: EndpointKey) {
         self.set_ejected(key, false);
+    }
+
+    /// Sets the outliers and the order of turns.
+    pub(crate) fn avoid(&mut self, outliers: &BTreeMap<EndpointKey, Avoided>, order: Order) {
+        (self.order, self.has_unseen_ejections) = (order, false);
+        self.change(|rotation| {
+            for member in &mut rotation.members {
+                member.avoided = outliers.get(&member.key).copied();
+            }
+        });
+    }
+
+    /// Whether endpoints were ejected or restored since the outliers were set.
+    pub(crate) fn has_unseen_ejections(&self) -> bool {
+        self.has_unseen_ejections
+    }
+
+    /// The endpoints that are ready and not ejected.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = EndpointKey> {
+        let usable = self.members.iter().filter(|member| member.is_usable());
+        usable.map(|member| member.key)
     }
 
     /// Chooses an endpoint for a connection after failed connects to the
@@ -137,11 +198,11 @@ impl Rotation {
         self.take_turn(|member| member.is_healthy() && keys.binary_search(&member.key).is_ok())
     }
 
-    /// Whether an endpoint is ready, and not ejected.
-    pub(crate) fn is_healthy(&self, key: EndpointKey) -> bool {
+    /// Whether the sticky clients of an endpoint may stay.
+    pub(crate) fn keeps_clients(&self, key: EndpointKey) -> bool {
         self.members
             .iter()
-            .any(|member| member.key == key && member.is_healthy())
+            .any(|member| member.key == key && member.keeps_clients())
     }
 
     /// Whether fewer than half of the ready endpoints are left. Then the cause
@@ -149,11 +210,12 @@ impl Rotation {
     /// endpoints would be overloaded. So ejections are ignored.
     pub(crate) fn is_panicking(&self) -> bool {
         let ready = self.members.iter().filter(|m| m.is_ready()).count();
-        let healthy = self.members.iter().filter(|m| m.is_healthy()).count();
+        let healthy = self.members.iter().filter(|m| m.is_usable()).count();
         healthy * 2 < ready
     }
 
     fn set_ejected(&mut self, key: EndpointKey, ejected: bool) {
+        self.has_unseen_ejections = true;
         self.change(|rotation| {
             if let Some(member) = rotation.members.iter_mut().find(|m| m.key == key) {
                 member.ejected = ejected;
@@ -161,8 +223,7 @@ impl Rotation {
         });
     }
 
-    fn remove_all_but(&mut self, candidates: &[Candidate]) {
-        let kept = |key| candidates.iter().any(|candidate| candidate.key == key);
+    fn retain(&mut self, kept: impl Fn(EndpointKey) -> bool) {
         let removed_before = |limit: usize| {
             self.members[..limit]
                 .iter()
@@ -174,29 +235,6 @@ impl Rotation {
         self.members.retain(|member| kept(member.key));
         self.next = next;
         self.next_retry = next_retry;
-    }
-
-    fn insert_or_change(&mut self, candidate: &Candidate) {
-        let known = self
-            .members
-            .iter_mut()
-            .find(|member| member.key == candidate.key);
-        match known {
-            Some(member) => {
-                member.weight = candidate.weight;
-                member.local = candidate.local;
-                member.state = candidate.state;
-            }
-            None => self.members.push(Member {
-                key: candidate.key,
-                identity: candidate.identity,
-                weight: candidate.weight,
-                local: candidate.local,
-                state: candidate.state,
-                ejected: false,
-                credit: 0,
-            }),
-        }
     }
 
     /// Applies a change. If the change affects the set in rotation, resets the
@@ -223,6 +261,10 @@ impl Rotation {
     }
 
     fn take_turn(&mut self, eligible: impl Fn(&Member) -> bool) -> Option<EndpointKey> {
+        if self.order == Order::Even {
+            let index = self.draw(eligible)?;
+            return Some(self.members[index].key);
+        }
         let len = self.members.len();
         let mut earned = 0;
         let mut richest: Option<usize> = None;
@@ -239,10 +281,20 @@ impl Rotation {
                 richest = Some(index);
             }
         }
-        let index = richest?;
+        let drawn = (self.order == Order::Shuffled)
+            .then(|| self.draw(|member| member.credit > 0 && eligible(member)));
+        let index = drawn.flatten().or(richest)?;
         self.members[index].credit -= earned;
         self.next = (index + 1) % len;
         Some(self.members[index].key)
+    }
+
+    /// The index of a random member.
+    fn draw(&mut self, eligible: impl Fn(&Member) -> bool) -> Option<usize> {
+        self.draws = self.draws.wrapping_add(1);
+        let indexes = || (0..self.members.len()).filter(|index| eligible(&self.members[*index]));
+        let position = mix(self.draws).checked_rem(indexes().count() as u64)?;
+        indexes().nth(usize::try_from(position).ok()?)
     }
 
     fn take_retry(&mut self, eligible: impl Fn(&Member) -> bool) -> Option<EndpointKey> {
@@ -256,16 +308,37 @@ impl Rotation {
 }
 
 impl Member {
+    fn new(candidate: &Candidate) -> Self {
+        Self {
+            key: candidate.key,
+            identity: candidate.identity,
+            weight: candidate.weight,
+            local: candidate.local,
+            state: candidate.state,
+            ejected: false,
+            avoided: None,
+            credit: 0,
+        }
+    }
+
     fn is_ready(&self) -> bool {
         self.state == EndpointState::Ready
     }
 
-    fn is_healthy(&self) -> bool {
+    fn is_usable(&self) -> bool {
         self.is_ready() && !self.ejected
     }
 
+    fn is_healthy(&self) -> bool {
+        self.is_usable() && self.avoided.is_none()
+    }
+
+    fn keeps_clients(&self) -> bool {
+        self.is_usable() && self.avoided != Some(Avoided::ByAll)
+    }
+
     fn in_rotation(&self, panicking: bool) -> bool {
-        self.is_ready() && (panicking || !self.ejected)
+        self.is_healthy() || (panicking && self.is_ready())
     }
 }
 

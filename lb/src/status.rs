@@ -1,6 +1,7 @@
 //! The balancer's reports: acknowledgements and status.
 
 mod kernel_path;
+mod outlier;
 mod request;
 mod route;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::kernel_path::{
     Forwarding, KernelEndpoint, KernelListener, KernelNetwork, KernelPathStatus, KernelTotals, Path,
 };
+pub use self::outlier::OutlierReason;
 pub use self::request::{EndpointRequests, RecentRequest, RequestQuery, Served};
 pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
@@ -116,6 +118,9 @@ pub struct Summary {
     /// The hosts to which a direct connect has failed since the last summary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_hosts: Vec<String>,
+    /// The avoided endpoints, by their labels. Those of the extension's services are included.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoided: Vec<(String, OutlierReason)>,
     /// What the process's extension reports; `None` if there is no extension.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extension: Option<serde_json::Value>,
@@ -187,6 +192,9 @@ pub struct EndpointStatus {
     /// Why the endpoint is ejected; empty if it is not.
     #[serde(default)]
     pub reason: String,
+    /// Present while a ready endpoint gets only probes, because it does worse than its peers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub avoided: Option<OutlierReason>,
     /// Traffic of the endpoint.
     pub traffic: Traffic,
     /// Connect times of the endpoint.

@@ -118,6 +118,9 @@ pub struct Listener {
     /// connections than the others.
     #[serde(default)]
     pub prefer_local: bool,
+    /// Whether an endpoint is avoided while it clearly does worse than the others of its [version](Endpoint::version).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outlier_detection: bool,
     /// Whether clients wait while no endpoint accepts them, instead of being reset at once. See
     /// [`Timeouts::successor`](crate::Timeouts::successor).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -186,6 +189,9 @@ pub struct Endpoint {
     /// Whether only the extension reaches the endpoint. `address` then only names it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_private: bool,
+    /// Endpoints with the same number run the same program, and are expected to behave alike.
+    #[serde(default)]
+    pub version: u64,
 }
 
 /// Whether new connections may go to an endpoint.
@@ -434,6 +440,7 @@ mod tests {
             state: EndpointState::Ready,
             host: None,
             is_private: false,
+            version: 0,
         }
     }
 
@@ -463,6 +470,7 @@ mod tests {
             endpoints,
             tls: None,
             route: None,
+            outlier_detection: false,
         }
     }
 

@@ -26,6 +26,7 @@ pub(crate) fn table(node: &str) -> Table {
             address: Some([10, second, 0, last].into()),
             policy: Policy::default(),
             prefer_local: false,
+            outlier_detection: false,
             stack: String::new(),
             uses_starting: false,
             weights: [].into(),
@@ -39,6 +40,7 @@ pub(crate) fn table(node: &str) -> Table {
                     listening: vec![port],
                     state: TaskState::Ready,
                     identity: None,
+                    version: 0,
                 })
                 .collect(),
         };

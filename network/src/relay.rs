@@ -485,6 +485,7 @@ pub fn listeners_of(service: &table::Service, node: &str) -> impl Iterator<Item 
             service: service.name.clone(),
             policy: service.policy,
             prefer_local: service.prefer_local,
+            outlier_detection: service.outlier_detection,
             // The daemon closes the port if no task is expected.
             expects_endpoint: service.ports.contains(&port),
             opens_on_request: port == ALL_PORTS,
@@ -513,6 +514,7 @@ fn endpoints(service: &table::Service, node: &str, port: u16) -> Vec<Endpoint> {
                 address: (task.address, port).into(),
                 weight: service.weights.get(&task.node).copied().unwrap_or(1),
                 local: task.node == node,
+                version: task.version,
                 proxy_protocol: None,
                 state,
                 host: None,

@@ -104,6 +104,9 @@ pub struct Service {
     /// Whether the relay prefers tasks of its own host.
     #[serde(default)]
     pub prefer_local: bool,
+    /// Whether the relay avoids a task that clearly does worse than the others of its version.
+    #[serde(default)]
+    pub outlier_detection: bool,
     /// The weight of each task, by its node; 1 for other nodes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub weights: BTreeMap<String, u32>,
@@ -133,6 +136,9 @@ pub struct Task {
     /// `None` if names must resolve to the task, and for it, as in version 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
+    /// Tasks of a service with the same number run the same specification.
+    #[serde(default)]
+    pub version: u64,
 }
 
 /// How the other containers of its networks know a task.

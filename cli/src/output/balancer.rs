@@ -224,7 +224,9 @@ fn condition(endpoint: &EndpointStatus, now: Timestamp) -> String {
         EndpointCondition::Ejected => "ejected",
     };
     let since = since(endpoint.since_ms, now);
-    if endpoint.reason.is_empty() {
+    if let Some(reason) = endpoint.avoided {
+        format!("avoided {since} ({reason})")
+    } else if endpoint.reason.is_empty() {
         format!("{state} {since}")
     } else {
         format!("{state} {since} ({})", endpoint.reason)
@@ -328,6 +330,7 @@ mod tests {
 
     fn endpoint(id: &str, condition: EndpointCondition, reason: &str) -> EndpointStatus {
         EndpointStatus {
+            avoided: None,
             id: id.to_owned(),
             address: "10.0.0.1:20000".parse().unwrap(),
             weight: 1,

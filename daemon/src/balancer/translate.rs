@@ -74,6 +74,7 @@ fn listener(
             node.to_string()
         }),
         local: endpoint.local,
+        version: 0,
         is_private: endpoint.is_private && !endpoint.local,
         proxy_protocol: endpoint.proxy_protocol.map(|version| match version {
             ProxyProtocol::V1 => proxy::Version::V1,
@@ -90,6 +91,7 @@ fn listener(
         service: listener.service.clone(),
         policy: policy(listener.policy),
         prefer_local: listener.prefer_local,
+        outlier_detection: false,
         expects_endpoint: listener.expects_endpoint,
         opens_on_request: listener.opens_on_request,
         accept_proxy: accept_proxy.iter().map(network).collect(),

@@ -309,6 +309,8 @@ fn needs_process(listener: &Listener, compared: &BTreeSet<String>) -> Option<Hol
         service: _,
         policy,
         prefer_local,
+        // The kernel sees no answers.
+        outlier_detection: _,
         // Without turns, and after the last refusal, the host's stack gets the connection.
         expects_endpoint: _,
         opens_on_request: _,

@@ -208,6 +208,7 @@ fn translate_service(service: &NetworkService, ports: Vec<u16>, tasks: Vec<Task>
         address: service.address,
         policy: policy(service.policy),
         prefer_local: service.prefer_local,
+        outlier_detection: false,
         ports,
         uses_starting: false,
         weights: BTreeMap::new(),
@@ -242,6 +243,7 @@ fn tasks(networks: &NodeNetworks, service: &NetworkService) -> Vec<Task> {
             node: task.node.to_string(),
             address: task.address,
             listening,
+            version: 0,
             state,
             identity: task.identity.as_ref().map(|identity| Identity {
                 slot: identity.slot,
@@ -290,6 +292,7 @@ fn add_unlisted(translated: &mut Vec<Network>, networks: &NodeNetworks) {
                 address: None,
                 policy: Policy::default(),
                 prefer_local: false,
+                outlier_detection: false,
                 ports: Vec::new(),
                 uses_starting: false,
                 weights: BTreeMap::new(),
@@ -300,6 +303,7 @@ fn add_unlisted(translated: &mut Vec<Network>, networks: &NodeNetworks) {
                     listening: own.listening.clone(),
                     state: TaskState::Starting,
                     identity: None,
+                    version: 0,
                 }],
             });
         }

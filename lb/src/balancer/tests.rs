@@ -42,6 +42,7 @@ async fn a_socket_handed_over_serves_an_address_of_another_machine() {
         endpoints: Vec::new(),
         tls: None,
         route: None,
+        outlier_detection: false,
     };
     let other = ready.port() ^ 1;
     let table = Table {

@@ -42,9 +42,11 @@ fn listening(shared: &Shared, endpoint: SocketAddr) -> (Arc<Listening>, SocketAd
             state: EndpointState::Ready,
             host: None,
             is_private: false,
+            version: 0,
         }],
         tls: None,
         route: None,
+        outlier_detection: false,
     };
     port.update(&listener, |listed| {
         Arc::new(Endpoint::new(

@@ -11,7 +11,8 @@ use hyper::{Request, StatusCode};
 use super::session::Session;
 use crate::{
     access::{Log, RequestRecord},
-    port::{Endpoint, Finished, Port, Visitor, Watch},
+    outlier::{self, Reply},
+    port::{Endpoint, Finished, Lease, Port, Visitor, Watch},
     recent::{Buffers, cut},
     status::RecentRequest,
 };
@@ -27,6 +28,8 @@ pub(super) struct Exchange {
     visitor: Option<Visitor>,
     /// Present while the client waits for an endpoint of a split.
     watch: Option<Watch>,
+    /// Present if outlier detection judges the request, with the reply once it was reported.
+    judged: Option<(outlier::Request, Option<Reply>)>,
     /// The endpoint's status, and when it arrived.
     answer: Option<(u16, Instant)>,
     /// The status and latency that the client sees.
@@ -60,6 +63,7 @@ impl Exchange {
             sent: None,
             visitor: None,
             watch: None,
+            judged: None,
             answer: None,
             reply: None,
             has_failed: false,
@@ -94,12 +98,9 @@ impl Exchange {
     }
 
     /// If a request is repeated, only its last endpoint counts.
-    pub(super) fn note_sent(
-        &mut self,
-        endpoint: &Arc<Endpoint>,
-        at: Instant,
-        visitor: Option<Visitor>,
-    ) {
+    pub(super) fn note_sent(&mut self, lease: &Lease, at: Instant, visitor: Option<Visitor>) {
+        let endpoint = lease.endpoint();
+        self.judged = lease.note_http_request(at).map(|request| (request, None));
         self.sent = Some((Arc::clone(endpoint), at));
         self.watch = endpoint.watch(at, visitor);
         self.visitor = visitor;
@@ -113,10 +114,30 @@ impl Exchange {
 
     /// The client no longer waits for the endpoint: the answer has begun, or the request has failed.
     pub(super) fn end_wait(&mut self) {
+        self.report_reply(self.answer);
         if let Some(watch) = self.watch.take() {
             let answer = self.answer.filter(|_| !self.has_failed);
             watch.end(answer.map(|(status, _)| status));
         }
+    }
+
+    /// Tells outlier detection what is new about the request.
+    fn report_reply(&mut self, answer: Option<(u16, Instant)>) {
+        let (Some((request, reported)), Some(port)) = (&mut self.judged, &self.route) else {
+            return;
+        };
+        let reply = match (*reported, answer) {
+            (Some(Reply::Good), _) if self.has_failed => Reply::Broken,
+            (Some(_), _) => return,
+            _ if self.sent.is_none() => Reply::Unsent,
+            (None, Some((..500, _))) if !self.has_failed => Reply::Good,
+            (None, None) if !self.has_failed => Reply::Abandoned,
+            (None, _) => Reply::Failed,
+        };
+        *reported = Some(reply);
+        let head = answer.filter(|_| reply != Reply::Broken);
+        let at = head.map_or_else(Instant::now, |(_, at)| at);
+        port.note_reply(*request, reply, at);
     }
 
     pub(super) fn note_answer(&mut self, status: StatusCode) {
@@ -141,6 +162,8 @@ impl Exchange {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
+        // A head whose body has not begun is no answer.
+        self.report_reply(self.answer.filter(|(status, _)| *status >= 500));
         if let Some((endpoint, at)) = &self.sent {
             endpoint.note_request(Finished {
                 status: self.answer.map(|(status, _)| status),

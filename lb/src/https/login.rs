@@ -95,7 +95,7 @@ impl Logins {
         &self,
         client: &Client,
         claim: Claim,
-        port: &Port,
+        port: &Arc<Port>,
         version: Version,
     ) -> Option<(Lease, Link)> {
         if !client.has_login.load(Ordering::Relaxed) || (claim.is_from_proxy && !claim.has_login) {
@@ -105,7 +105,7 @@ impl Logins {
         let links = idle.get_mut(&client.id())?;
         links.retain(|(link, _)| link.sender.is_ready());
         let (index, lease) = links.iter().enumerate().find_map(|(index, (link, _))| {
-            let lease = port.choose_by(Affinity::to(&link.endpoint, None))?;
+            let lease = port.choose_by(Affinity::of(client.id(), &link.endpoint))?;
             let fits = Arc::ptr_eq(lease.endpoint(), &link.endpoint) && link.key.1 == version;
             fits.then_some((index, lease))
         })?;

@@ -72,7 +72,7 @@ pub(super) async fn send(
             Instant::now()
         };
         let affinity = cookie.map(|_| Affinity::to(endpoint, dial.affinity));
-        exchange.note_sent(endpoint, sent_at, affinity.map(|it| it.visitor));
+        exchange.note_sent(&lease, sent_at, affinity.map(|it| it.visitor));
         link.wire.lend(lease, &session.client);
         let copy = (is_kept && is_repeatable).then(|| without_body(&request));
         let sent = match route.settings.response_timeout_ms {

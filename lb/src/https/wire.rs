@@ -215,11 +215,15 @@ impl AsyncRead for Wire {
             && error.kind() == io::ErrorKind::ConnectionReset
         {
             lease.endpoint().compare_reset();
+            lease.note_endpoint_end();
         }
         read?;
         let received = room - buffer.remaining();
         state.has_answered |= received > 0;
         state.is_half_closed |= received == 0 && room > 0;
+        if let Some((lease, _)) = state.user.as_ref().filter(|_| received == 0 && room > 0) {
+            lease.note_endpoint_end();
+        }
         state.count(0, received);
         Poll::Ready(Ok(()))
     }

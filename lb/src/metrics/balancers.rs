@@ -186,6 +186,18 @@ impl Page {
             states.push((labels, 1));
         }
         self.gauges("lb_endpoint_condition", "The endpoint's condition", states);
+        let avoided = all().filter_map(|(listener, endpoint)| {
+            let reason = ("reason".to_owned(), endpoint.avoided?.label().to_owned());
+            Some((
+                [endpoint_labels(listener, endpoint), vec![reason]].concat(),
+                1,
+            ))
+        });
+        self.gauges(
+            "lb_endpoint_avoided",
+            "Endpoints that are avoided because they do worse than their peers",
+            avoided.take(MAX_ENDPOINTS),
+        );
         let traffic: Vec<_> = some
             .iter()
             .map(|(l, e)| (endpoint_labels(l, e), e.traffic))
@@ -328,6 +340,7 @@ mod tests {
             condition: EndpointCondition::Ejected,
             since_ms: 0,
             reason: String::new(),
+            avoided: Some(crate::status::OutlierReason::Slow),
             traffic: Traffic {
                 active: 2,
                 connections: 5,
@@ -443,6 +456,10 @@ mod tests {
         check(
             &page,
             &format!("swarmlet_lb_endpoint_condition{{{task},condition=\"ejected\"}} 1"),
+        );
+        check(
+            &page,
+            &format!("swarmlet_lb_endpoint_avoided{{{task},reason=\"slow\"}} 1"),
         );
         check(&page, &format!("swarmlet_lb_refused_total{{{port}}} 4"));
         check(&page, &format!("swarmlet_lb_shed_total{{{port}}} 1"));

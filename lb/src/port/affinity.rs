@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ring::digest::{SHA256, digest};
 
 use super::{Endpoint, Lease, Port};
-use crate::random::random;
+use crate::{random::random, select::hash};
 
 /// The content of a cookie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +25,15 @@ pub(crate) struct Visitor {
 }
 
 impl Affinity {
+    /// The affinity of a connection that is bound to this endpoint without a cookie.
+    pub(crate) fn of(connection: usize, endpoint: &Endpoint) -> Self {
+        let cohort = (hash(&connection.to_le_bytes()) >> 32) as u8;
+        Self {
+            endpoint: endpoint.alias,
+            visitor: Visitor { cohort, round: 0 },
+        }
+    }
+
     /// The affinity of a client that has presented `earlier`, and is sent to this endpoint.
     pub(crate) fn to(endpoint: &Endpoint, earlier: Option<Self>) -> Self {
         let kept = earlier.filter(|earlier| earlier.endpoint == endpoint.alias);
@@ -39,20 +48,16 @@ impl Affinity {
 }
 
 impl Port {
-    /// The client's endpoint, if a new client could get it too.
-    pub(crate) fn choose_by(&self, affinity: Affinity) -> Option<Lease> {
-        let choice = self.lock();
+    /// The client's endpoint, if it serves and does not fail.
+    pub(crate) fn choose_by(self: &Arc<Self>, affinity: Affinity) -> Option<Lease> {
+        let mut choice = self.lock();
+        choice.refresh_outliers();
         let mut all = choice.tracked.values();
         let tracked = all.find(|one| one.endpoint.alias == affinity.endpoint)?;
         let key = tracked.endpoint.key;
         let has_share = choice.groups.iter().all(|groups| groups.has_share(key));
-        (has_share && choice.rotation.is_healthy(key)).then(|| {
-            Lease::new(
-                Arc::clone(&tracked.endpoint),
-                tracked.proxy_protocol,
-                Arc::clone(&self.counters),
-            )
-        })
+        let stays = has_share && choice.rotation.keeps_clients(key);
+        stays.then(|| Lease::new(self, &choice, key, Some(affinity.visitor.cohort)))?
     }
 }
 

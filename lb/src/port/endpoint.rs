@@ -12,10 +12,13 @@ use std::{
 use arc_swap::ArcSwapOption;
 
 use super::{
+    Port,
     affinity::alias,
     finished::Results,
+    outliers::Progress,
     persistence::Persistence,
     split::Membership,
+    state::Choice,
     times::Times,
     watch::{Mark, Unanswered},
 };
@@ -23,6 +26,7 @@ use crate::{
     connection::Moved,
     event::{Event, Hub},
     host::{Host, Witness},
+    outlier::Reply,
     proxy,
     select::EndpointKey,
     status::{RemovedEndpoint, Traffic},
@@ -90,7 +94,7 @@ pub(crate) struct Endpoint {
     drained: AtomicBool,
     /// The connections that the extension has marked as idle.
     idle: AtomicU64,
-    events: Hub,
+    pub(super) events: Hub,
 }
 
 impl Endpoint {
@@ -253,9 +257,12 @@ pub(crate) fn find_removed(
 pub(crate) struct Lease {
     endpoint: Arc<Endpoint>,
     proxy_protocol: Option<proxy::Version>,
-    port: Arc<Counters>,
+    pub(super) port: Arc<Port>,
     begun: Instant,
     mark: Mark,
+    /// See [`Request::sticky`](crate::outlier::Request::sticky).
+    pub(super) sticky: Option<u8>,
+    pub(super) progress: Progress,
 }
 
 impl Lease {
@@ -263,20 +270,25 @@ impl Lease {
     /// same lock then finds every connection either counted or not yet
     /// assigned.
     pub(super) fn new(
-        endpoint: Arc<Endpoint>,
-        proxy_protocol: Option<proxy::Version>,
-        port: Arc<Counters>,
-    ) -> Self {
+        port: &Arc<Port>,
+        choice: &Choice,
+        key: EndpointKey,
+        sticky: Option<u8>,
+    ) -> Option<Self> {
+        let tracked = choice.tracked.get(&key)?;
+        let endpoint = Arc::clone(&tracked.endpoint);
         endpoint.note_use();
         endpoint.counters.active.fetch_add(1, Ordering::SeqCst);
-        port.active.fetch_add(1, Ordering::SeqCst);
-        Self {
+        port.counters.active.fetch_add(1, Ordering::SeqCst);
+        Some(Self {
             endpoint,
-            proxy_protocol,
-            port,
+            proxy_protocol: tracked.proxy_protocol,
+            port: Arc::clone(port),
             begun: Instant::now(),
             mark: Mark::default(),
-        }
+            sticky,
+            progress: choice.outliers.progress(),
+        })
     }
 
     pub(crate) fn endpoint(&self) -> &Arc<Endpoint> {
@@ -295,8 +307,9 @@ impl Lease {
 
     pub(crate) fn count_connected(&self) {
         let took = self.begun.elapsed();
-        self.endpoint.compare_connection(&self.mark, &self.port);
-        for counters in [&self.endpoint.counters, &*self.port] {
+        self.endpoint
+            .compare_connection(&self.mark, &self.port.counters);
+        for counters in [&self.endpoint.counters, &self.port.counters] {
             counters.connections.fetch_add(1, Ordering::Relaxed);
             counters.connect_times.count(took);
         }
@@ -307,12 +320,16 @@ impl Lease {
             .counters
             .connect_failures
             .fetch_add(1, Ordering::Relaxed);
-        self.port.connect_failures.fetch_add(1, Ordering::Relaxed);
+        self.port
+            .counters
+            .connect_failures
+            .fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_moved(&self, moved: Moved) {
         self.mark.note_moved(&self.endpoint, moved);
-        for counters in [&self.endpoint.counters, &*self.port] {
+        self.note_first_bytes(moved);
+        for counters in [&self.endpoint.counters, &self.port.counters] {
             counters.add(moved);
         }
     }
@@ -321,7 +338,8 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.mark.clear(&self.endpoint);
-        self.port.active.fetch_sub(1, Ordering::SeqCst);
+        self.end_first_bytes(Reply::Abandoned);
+        self.port.counters.active.fetch_sub(1, Ordering::SeqCst);
         self.endpoint.counters.active.fetch_sub(1, Ordering::SeqCst);
         self.endpoint.tell_if_drained();
     }

@@ -1,10 +1,10 @@
 //! What an endpoint learns about the HTTP requests that were sent to it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::{Endpoint, Visitor};
-use crate::status::EndpointRequests;
+use crate::{outlier::Reply, status::EndpointRequests};
 
 /// The result of one HTTP request at one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(crate) struct Finished {
 pub(super) struct Results {
     good: AtomicU64,
     errors: AtomicU64,
+    /// One bit for each of the last eight requests, set if it has failed.
+    latest: AtomicU8,
 }
 
 impl Finished {
@@ -35,6 +37,16 @@ impl Finished {
 }
 
 impl Results {
+    /// Two threads at once may lose one bit, which does not matter.
+    pub(super) fn note_latest(&self, reply: Reply) {
+        let latest = self.latest.load(Ordering::Relaxed) << 1 | u8::from(reply == Reply::Failed);
+        self.latest.store(latest, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_failed_lately(&self) -> bool {
+        self.latest.load(Ordering::Relaxed).count_ones() > 1
+    }
+
     pub(super) fn read(&self) -> EndpointRequests {
         let errors = self.errors.load(Ordering::Relaxed);
         let requests = self.good.load(Ordering::Relaxed) + errors;
@@ -48,8 +60,10 @@ impl Endpoint {
     pub(crate) fn note_request(&self, finished: Finished) {
         if finished.is_error() {
             self.results.errors.fetch_add(1, Ordering::Relaxed);
+            self.results.note_latest(Reply::Failed);
         } else if finished.status.is_some() {
             self.results.good.fetch_add(1, Ordering::Relaxed);
+            self.results.note_latest(Reply::Good);
         }
         self.compare_request(finished);
     }

@@ -184,9 +184,7 @@ impl Choice {
         if self.policy != Policy::LeastConn {
             return Some(turn);
         }
-        let tracked = &self.tracked;
-        let load = |key| tracked.get(&key).map_or(0, |one| one.endpoint.active());
-        self.rotation.choose_less_loaded(other, random(), load)
+        self.choose_less_loaded(other)
     }
 }
 
@@ -280,13 +278,13 @@ mod tests {
     }
 
     /// A port with ready endpoints, whose keys count from 1.
-    fn port(ids: &[&str], policy: &str, splits: &Splits) -> Port {
+    fn port(ids: &[&str], policy: &str, splits: &Splits) -> Arc<Port> {
         let endpoint = |id| json!({"id": id, "address": "10.0.0.1:20000", "state": "ready"});
         let endpoints: Vec<_> = ids.iter().map(endpoint).collect();
         let listener =
             json!({"port": 80, "service": "web", "policy": policy, "endpoints": endpoints});
         let listener: Listener = serde_json::from_value(listener).unwrap();
-        let port = Port::new(listener.listen, Hub::new());
+        let port = Arc::new(Port::new(listener.listen, Hub::new()));
         let mut keys = (1..).map(EndpointKey);
         port.update(&listener, |listed| {
             let key = keys.next().unwrap();
@@ -296,7 +294,7 @@ mod tests {
         port
     }
 
-    fn connect(port: &Port, times: u32) {
+    fn connect(port: &Arc<Port>, times: u32) {
         for _ in 0..times {
             port.choose(&[], || None).unwrap().count_connected();
         }

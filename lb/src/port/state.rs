@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::{endpoint::Endpoint, split::Groups, wait::Gap};
+use super::{endpoint::Endpoint, outliers::Outliers, split::Groups, wait::Gap};
 use crate::{
     clock::now_ms,
     event::{Event, Hub},
@@ -11,7 +11,7 @@ use crate::{
     proxy,
     random::random,
     select::{Candidate, EndpointKey, Rotation, hash},
-    status::{EndpointCondition, EndpointStatus},
+    status::{EndpointCondition, EndpointStatus, OutlierReason},
     table::{EndpointState, ListenAddress, Policy},
 };
 
@@ -28,6 +28,7 @@ pub(super) struct Choice {
     pub(super) gap: Gap,
     /// Present while the traffic is divided between two versions.
     pub(super) groups: Option<Groups>,
+    pub(super) outliers: Outliers,
 }
 
 #[derive(Debug)]
@@ -46,6 +47,7 @@ pub(super) struct Tracked {
     pub(super) host_lost: bool,
     /// The last connect was not answered.
     pub(super) silent: bool,
+    pub(super) avoided: Option<OutlierReason>,
 }
 
 impl Choice {
@@ -66,9 +68,31 @@ impl Choice {
         }
         match self.policy {
             Policy::RoundRobin => self.rotation.choose(tried),
-            Policy::LeastConn => self.rotation.choose_less_loaded(tried, random(), load),
+            Policy::LeastConn => self.choose_less_loaded(tried),
             Policy::SourceHash => self.rotation.choose_by_source(tried, source),
         }
+    }
+
+    /// An endpoint that fails fast has few connections. It counts with the average of the others, so that it is not favoured.
+    pub(super) fn choose_less_loaded(&self, tried: &[EndpointKey]) -> Option<EndpointKey> {
+        let load = |key| {
+            let Some(Tracked { endpoint, .. }) = self.tracked.get(&key) else {
+                return 0;
+            };
+            if !endpoint.results.has_failed_lately() {
+                return endpoint.active();
+            }
+            let others = self
+                .tracked
+                .values()
+                .filter(|other| other.state == EndpointState::Ready && other.endpoint.key != key);
+            let loads = others.map(|other| other.endpoint.active());
+            let (count, sum) = loads.fold((0, 0), |(count, sum), load| (count + 1, sum + load));
+            endpoint
+                .active()
+                .max(u64::div_ceil(sum, u64::max(count, 1)))
+        };
+        self.rotation.choose_less_loaded(tried, random(), load)
     }
 
     /// `avoided` and the endpoints of all hosts that owe an answer.
@@ -197,6 +221,7 @@ impl Tracked {
             condition,
             since_ms: self.since_ms,
             reason: self.reason.clone(),
+            avoided: self.avoided,
             traffic: self.endpoint.counters.read(),
             connect_times: self.endpoint.counters.connect_times.read(),
         }

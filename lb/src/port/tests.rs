@@ -6,14 +6,14 @@ use super::*;
 use crate::{connection::Moved, status::EndpointCondition, table::Policy};
 
 struct Subject {
-    port: Port,
+    port: Arc<Port>,
     next_key: u64,
 }
 
 impl Subject {
     fn new() -> Self {
         Self {
-            port: Port::new(80.into(), Hub::new()),
+            port: Arc::new(Port::new(80.into(), Hub::new())),
             next_key: 0,
         }
     }
@@ -60,6 +60,7 @@ fn endpoint(id: &str) -> table::Endpoint {
         state: Ready,
         host: None,
         is_private: false,
+        version: 0,
     }
 }
 
@@ -75,6 +76,7 @@ fn listener(endpoints: Vec<table::Endpoint>) -> Listener {
         endpoints,
         tls: None,
         route: None,
+        outlier_detection: false,
     }
 }
 

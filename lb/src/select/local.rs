@@ -1,7 +1,7 @@
 //! Prefers local endpoints, unless they are clearly busier than the others.
 //! Connections that stay on the machine avoid a network round trip.
 
-use super::{EndpointKey, Member, Rotation};
+use super::{EndpointKey, Member, Order, Rotation};
 
 /// Maximum load of a local endpoint, in percent of its share if all connections
 /// were spread evenly.
@@ -17,6 +17,9 @@ impl Rotation {
         &mut self,
         load: impl Fn(EndpointKey) -> u64,
     ) -> Option<EndpointKey> {
+        if self.order == Order::Even {
+            return None;
+        }
         let panicking = self.panicking;
         let mut connections: u128 = 0;
         let mut weights: u128 = 0;

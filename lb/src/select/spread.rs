@@ -17,7 +17,7 @@ impl Rotation {
         random: u64,
         load: impl Fn(EndpointKey) -> u64,
     ) -> Option<EndpointKey> {
-        let eligible = self.eligible(tried);
+        let eligible = self.eligible(tried, Member::is_healthy);
         if let [] | [_] = eligible[..] {
             return eligible.first().map(|member| member.key);
         }
@@ -51,13 +51,13 @@ impl Rotation {
         tried: &[EndpointKey],
         source: u64,
     ) -> Option<EndpointKey> {
-        let eligible = self.eligible(tried).into_iter();
+        let eligible = self.eligible(tried, Member::keeps_clients).into_iter();
         let scored = eligible.map(|member| (score(source, member), member.key));
         let best = scored.max_by(|(one, _), (other, _)| one.total_cmp(other));
         best.map(|(_, key)| key)
     }
 
-    fn eligible(&self, tried: &[EndpointKey]) -> Vec<&Member> {
+    fn eligible(&self, tried: &[EndpointKey], is_fit: fn(&Member) -> bool) -> Vec<&Member> {
         let among = |in_question: &dyn Fn(&Member) -> bool| -> Vec<&Member> {
             self.members
                 .iter()
@@ -65,7 +65,7 @@ impl Rotation {
                 .collect()
         };
         let panicking = self.panicking;
-        let in_rotation = among(&|member| member.in_rotation(panicking));
+        let in_rotation = among(&|member| is_fit(member) || member.in_rotation(panicking));
         if in_rotation.is_empty() {
             among(&Member::is_ready)
         } else {
@@ -85,7 +85,7 @@ fn score(source: u64, member: &Member) -> f64 {
 }
 
 /// Mixes all bits (the finalizer of splitmix64).
-fn mix(mut bits: u64) -> u64 {
+pub(super) fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)

@@ -180,13 +180,12 @@ struct Model {
 
 impl Model {
     fn update(&mut self, candidates: &[Candidate]) {
-        let listed: BTreeSet<u64> = candidates.iter().map(|c| c.key.0).collect();
-        self.ejected.retain(|key| listed.contains(key));
         self.ready = candidates
             .iter()
             .filter(|c| c.state == EndpointState::Ready)
             .map(|c| c.key.0)
             .collect();
+        self.ejected.retain(|key| self.ready.contains(key));
     }
 
     fn allowed(&self, tried: &[u64]) -> BTreeSet<u64> {

@@ -55,6 +55,7 @@ mod tests {
             },
             host: None,
             is_private: false,
+            version: 0,
         };
         let endpoints: Vec<_> = words.split_whitespace().map(endpoint).collect();
         let found = turns(&endpoints, |one| one.id.starts_with('!'));

@@ -9,7 +9,7 @@ use toml::{
 };
 
 /// Allowed values for each key.
-const ALLOWED: [(&str, &str); 46] = [
+const ALLOWED: [(&str, &str); 47] = [
     (
         "accept_proxy",
         "networks, as in [\"10.0.0.0/8\", \"fd00::1\"]",
@@ -67,6 +67,7 @@ const ALLOWED: [(&str, &str); 46] = [
     ),
     ("port", "a whole number from 1 to 65535"),
     ("prefer_local", YES_OR_NO),
+    ("outlier_detection", YES_OR_NO),
     ("proxy_header_ms", MILLISECONDS),
     ("proxy_protocol", "\"v1\" or \"v2\""),
     ("raw", YES_OR_NO),

@@ -95,6 +95,7 @@ struct RawListener {
     policy: Policy,
     #[serde(default)]
     prefer_local: bool,
+    outlier_detection: Option<bool>,
     proxy_protocol: Option<proxy::Version>,
     #[serde(default)]
     accept_proxy: Vec<Network>,
@@ -339,6 +340,7 @@ fn listener(raw: &Spanned<RawListener>) -> Listener {
         service: raw.service.clone(),
         policy: raw.policy,
         prefer_local: raw.prefer_local,
+        outlier_detection: raw.outlier_detection.unwrap_or(true),
         expects_endpoint: false,
         opens_on_request: false,
         accept_proxy: raw.accept_proxy.clone(),
@@ -391,6 +393,7 @@ fn endpoint(raw: &Spanned<RawEndpoint>) -> Endpoint {
         },
         host: None,
         is_private: false,
+        version: 0,
     }
 }
 

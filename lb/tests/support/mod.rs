@@ -196,6 +196,7 @@ pub(crate) fn listener(port: u16, endpoints: Vec<Endpoint>) -> Listener {
         endpoints,
         tls: None,
         route: None,
+        outlier_detection: false,
     }
 }
 
@@ -220,6 +221,7 @@ pub(crate) fn ready(id: &str, address: SocketAddr) -> Endpoint {
         state: EndpointState::Ready,
         host: None,
         is_private: false,
+        version: 0,
     }
 }
 

@@ -109,6 +109,7 @@ fn table() -> Table {
         address: Some([10, 208, third, last].into()),
         policy: Default::default(),
         prefer_local: false,
+        outlier_detection: false,
         stack: String::new(),
         uses_starting: false,
         weights: [].into(),
@@ -122,6 +123,7 @@ fn table() -> Table {
                 listening: vec![PORT],
                 state: TaskState::Ready,
                 identity: None,
+                version: 0,
             })
             .collect(),
     };

@@ -186,6 +186,7 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         listening,
         state: TaskState::Ready,
         identity: None,
+        version: 0,
     };
     let service = |name: &str, last, tasks: Vec<Task>| Service {
         name: name.to_owned(),
@@ -193,6 +194,7 @@ fn table(subnet: u8, port: u16, nodes: &[Node; 2]) -> Table {
         address: Some(ip(subnet, last)),
         policy: Default::default(),
         prefer_local: false,
+        outlier_detection: false,
         stack: String::new(),
         uses_starting: false,
         weights: [].into(),
@@ -394,6 +396,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
         service: "db".to_owned(),
         policy: lb::Policy::default(),
         prefer_local: false,
+        outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
         accept_proxy: Vec::new(),
@@ -406,6 +409,7 @@ async fn publish(cluster: &mut Cluster, direct: SocketAddr) -> SocketAddr {
             state: lb::EndpointState::Ready,
             host: Some(host.clone()),
             is_private: false,
+            version: 0,
         }],
         tls: None,
         route: None,

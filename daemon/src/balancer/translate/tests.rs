@@ -110,6 +110,7 @@ fn reports_sum_up_what_drains() {
         leaving: vec![leaving(80, 2, 2), leaving(81, 2, 2), leaving(80, 3, 1)],
         splits: Vec::new(),
         extension: None,
+        avoided: Vec::new(),
     };
     let report = translate::report(&[summary(9)], u64::MAX);
     assert_eq!(report.version, 9);

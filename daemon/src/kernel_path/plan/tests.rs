@@ -29,6 +29,7 @@ fn tasks(words: &str) -> impl Iterator<Item = Task> {
                 TaskState::Draining
             },
             identity: None,
+            version: 0,
         }
     })
 }
@@ -47,6 +48,7 @@ fn port(words: &str) -> Port {
         host: Some(task.node).filter(|node| node != "a"),
         id: task.id,
         is_private: false,
+        version: 0,
     };
     let listener = serde_json::json!({"port": 80, "service": "web", "endpoints": []});
     Port {
@@ -71,6 +73,7 @@ fn network(words: &str) -> table::Network {
             address: Some([10, 208, 0, 100].into()),
             policy: Policy::RoundRobin,
             prefer_local: false,
+            outlier_detection: false,
             ports: vec![8080],
             uses_starting: false,
             weights: [].into(),

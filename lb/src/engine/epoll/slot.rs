@@ -65,7 +65,7 @@ pub(super) struct Slot {
 
 /// An idle connection takes little more memory than this. The total must stay below 256
 /// bytes.
-const _: () = assert!(size_of::<Slot>() <= 216);
+const _: () = assert!(size_of::<Slot>() <= 224);
 
 /// The initial state machine. It expects a PROXY header if the client's network must send
 /// one.
@@ -299,6 +299,7 @@ impl Slot {
             );
             if is_reset && side == Side::Endpoint {
                 endpoint.compare_reset();
+                lease.note_endpoint_end();
             }
         }
         self.tell(Event::Failed(side), tools);

@@ -39,6 +39,7 @@ impl Subject {
             state: EndpointState::Ready,
             host: None,
             is_private: false,
+            version: 0,
         };
         let listener = Listener {
             listen: 80.into(),
@@ -51,6 +52,7 @@ impl Subject {
             endpoints: ready.iter().map(endpoint).collect(),
             tls: None,
             route: None,
+            outlier_detection: false,
         };
         self.port.update(&listener, |listed| {
             let (key, events) = (self.shared.next_key(), self.shared.events.clone());

@@ -279,7 +279,7 @@ fn every_key_says_what_it_may_be() {
                  max_rate_per_source idle_timeout_ms half_closed_timeout_ms drain_timeout_ms \
                  access_log metrics timeouts listeners";
     let timeouts = "connect_ms half_closed_ms idle_ms proxy_header_ms";
-    let listener = "port listen_address service policy prefer_local proxy_protocol accept_proxy endpoints tls route";
+    let listener = "port listen_address service policy prefer_local outlier_detection proxy_protocol accept_proxy endpoints tls route";
     let endpoint = "address id weight local proxy_protocol draining";
     for (head, keys) in [
         ("", fixed),

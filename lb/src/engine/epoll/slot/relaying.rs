@@ -97,6 +97,11 @@ impl Slot {
         let buffer = &mut scratch[first..first + asked];
         let received = match retry_on_intr(|| recv(source, &mut *buffer, RecvFlags::empty())) {
             Ok((0, _)) => {
+                if let Some(lease) = &self.lease
+                    && from == Side::Endpoint
+                {
+                    lease.note_endpoint_end();
+                }
                 self.tell(Event::Ended(from), tools);
                 return 0;
             }
@@ -143,6 +148,13 @@ impl Slot {
             fresh => self.send_fresh(to, fresh as usize, flags, tools),
         }
         turn.unsent = false;
+        if self
+            .lease
+            .as_ref()
+            .is_some_and(|lease| lease.awaits_bytes_for(to))
+        {
+            self.count();
+        }
     }
 
     fn send_fresh(&mut self, to: Side, len: usize, flags: SendFlags, tools: &mut Tools) {

@@ -1,0 +1,39 @@
+//! Endpoints that are avoided because they do worse than their peers.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Why an endpoint is avoided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OutlierReason {
+    /// Its requests get 5xx or end without an answer.
+    Failing,
+    /// Its answers take much longer.
+    Slow,
+    /// It has stopped answering.
+    Silent,
+}
+
+impl OutlierReason {
+    /// The word in JSON and in metrics.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Failing => "failing",
+            Self::Slow => "slow",
+            Self::Silent => "silent",
+        }
+    }
+}
+
+impl fmt::Display for OutlierReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Failing => "fails more requests than its peers",
+            Self::Slow => "answers much more slowly than its peers",
+            Self::Silent => "does not answer",
+        })
+    }
+}
