@@ -11,7 +11,7 @@ use swarmlet_core::endpoints::{
     Endpoint, EndpointState, Https, KernelKey, ListenAddress, Listener, Split, Table,
 };
 use swarmlet_core::model::{
-    LbPolicy, NodeId, PortOptions, PortProblem, ProxyProtocol, RequestTotals, TaskId,
+    LbPolicy, NodeId, OutlierReason, PortOptions, PortProblem, ProxyProtocol, RequestTotals, TaskId,
 };
 use swarmlet_core::release::Counted;
 use swarmlet_core::usage::Traffic;
@@ -90,6 +90,8 @@ pub struct RoutedListener {
     pub policy: LbPolicy,
     /// Whether endpoints on this node are preferred while they are not clearly busier.
     pub prefer_local: bool,
+    /// Whether a balancer avoids a task that clearly does worse than the others of its version.
+    pub outlier_detection: bool,
     /// Whether clients wait while no endpoint accepts them.
     pub expects_endpoint: bool,
     /// Whether no task keeps the port open, so that a refusal says nothing about a task.
@@ -121,6 +123,8 @@ pub struct RoutedEndpoint {
     pub proxy_protocol: Option<ProxyProtocol>,
     /// Whether the endpoint only finishes its existing connections.
     pub draining: bool,
+    /// Tasks of a service with the same number run the same specification.
+    pub version: u64,
 }
 
 /// A balancer's report about itself.
@@ -134,6 +138,8 @@ pub struct SinkReport {
     pub port_problems: Vec<PortProblem>,
     /// What the versions of each release have served.
     pub counted: Vec<Counted>,
+    /// The tasks that the balancer avoids.
+    pub avoided: BTreeMap<TaskId, OutlierReason>,
 }
 
 /// Returns the table as seen by `node`. Its own tasks are reached at their containers' addresses, other tasks through
@@ -165,6 +171,7 @@ pub(crate) fn route(
             service: listener.service_name.clone(),
             policy: listener.policy,
             prefer_local: listener.prefer_local,
+            outlier_detection: listener.outlier_detection,
             expects_endpoint: listener.expects_endpoint,
             opens_on_request: listener.opens_on_request,
             options: listener.options.clone(),
@@ -175,6 +182,7 @@ pub(crate) fn route(
                     address,
                     task_port: endpoint.address.port(),
                     is_private: endpoint.is_private,
+                    version: endpoint.version,
                     weight: *weights.get(&endpoint.node).unwrap_or(&endpoint.weight),
                     local: endpoint.node == *node,
                     proxy_protocol: endpoint.proxy_protocol,

@@ -11,8 +11,8 @@ use std::time::Instant;
 use prost::Message;
 use swarmlet_core::diagnosis::{MAX_FAILING, Observation};
 use swarmlet_core::model::{
-    ContainerStatus, NodeDescription, NodeId, PortProblem, RequestTotals, Served, Sidecar, TaskId,
-    TaskStatus, Timestamp, VolumeList, cut,
+    AvoidedTask, ContainerStatus, NodeDescription, NodeId, OutlierReason, PortProblem,
+    RequestTotals, Served, Sidecar, TaskId, TaskStatus, Timestamp, VolumeList, cut,
 };
 use swarmlet_core::release::Counted;
 use swarmlet_core::state::State;
@@ -101,6 +101,8 @@ pub(crate) struct TableReport {
     pub(crate) port_problems: Vec<PortProblem>,
     /// What the versions of each release have served.
     pub(crate) counted: Vec<Counted>,
+    /// The tasks that the balancer avoids.
+    pub(crate) avoided: BTreeMap<TaskId, OutlierReason>,
 }
 
 /// Reports of several nodes.
@@ -264,9 +266,15 @@ pub(crate) fn table(reader: &LenientReader, report: v1::TableReport) -> TableRep
         one.counts.new.slower.truncate(Served::BOUNDS);
         one.counts.old.slower.truncate(Served::BOUNDS);
     }
+    let avoided = report.avoided.into_iter().take(MAX_PORTS);
+    let avoided: Vec<AvoidedTask> = reader.list("avoided", avoided);
     TableReport {
         version: report.version,
         draining: draining.collect(),
+        avoided: avoided
+            .into_iter()
+            .map(|one| (one.task, one.reason))
+            .collect(),
         port_problems,
         counted,
     }
@@ -286,6 +294,7 @@ impl From<&TableReport> for v1::TableReport {
             draining: draining.collect(),
             port_problems: report.port_problems.iter().map(Into::into).collect(),
             counted: report.counted.iter().map(Into::into).collect(),
+            avoided: v1::AvoidedTask::list(&report.avoided),
         }
     }
 }

@@ -43,6 +43,11 @@ fn table(version: u64) -> TableReport {
             round: swarmlet_core::model::Version(version),
             counts: Default::default(),
         }],
+        avoided: [(
+            TaskId::from_random(1),
+            swarmlet_core::model::OutlierReason::Slow,
+        )]
+        .into(),
     }
 }
 

@@ -189,6 +189,7 @@ fn table_report(report: &SinkReport) -> v1::TableReport {
             })
             .collect(),
         counted: report.counted.iter().map(v1::Counted::from).collect(),
+        avoided: v1::AvoidedTask::list(&report.avoided),
         port_problems: report
             .port_problems
             .iter()

@@ -473,6 +473,8 @@ fn port_lines(spec: &ServiceSpec, line: &mut impl FnMut(&str, &str)) {
         };
         let zone = spec.lb.prefer_zone().then_some(", same zone first");
         let (policy, zone) = (spec.lb.policy(), zone.unwrap_or_default());
-        line("Balancing:", &format!("{policy}{local}{zone}"));
+        let outliers = (!spec.lb.outlier_detection()).then_some(", no outlier detection");
+        let outliers = outliers.unwrap_or_default();
+        line("Balancing:", &format!("{policy}{local}{zone}{outliers}"));
     }
 }

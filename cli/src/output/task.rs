@@ -178,6 +178,10 @@ pub(crate) fn tasks_by_slot(
             let Some(service) = services.get(&task.service) else {
                 return row;
             };
+            if let Some(avoided) = service.failed_requests.avoidance(&task.id) {
+                let separator = if row.error.is_empty() { "" } else { "; " };
+                row.error = format!("{}{separator}{avoided}", row.error);
+            }
             if service.undecided_release().is_some() && task.is_live() {
                 row.release = Some(if service.is_outdated(task) {
                     "old"

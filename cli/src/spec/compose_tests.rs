@@ -104,7 +104,7 @@ fn every_plain_setting_is_the_same_as_a_flag_and_as_a_key() {
             ("update-max-percent" | "rollback-max-percent", _) => "200",
             ("aws-role", _) => "arn:aws:iam::123456789012:role/web",
             ("workdir", _) => "/srv",
-            ("update-fail-on-5xx", _) => "false",
+            ("update-fail-on-5xx" | "lb-outlier-detection", _) => "false",
             (_, Kind::Switch) => "true",
             (_, Kind::Count | Kind::Signed) => "100",
             (_, Kind::Bytes) => "64m",

@@ -30,6 +30,34 @@ pub struct FailedRequests {
     /// Present while tasks are suspect, and until the end of an update that has waited for any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspects: Option<SuspectTasks>,
+    /// Sorted by task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub avoided: Vec<AvoidedTask>,
+}
+
+/// A task that gets only probes from a balancer, because it does worse than the others of its version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AvoidedTask {
+    /// The task.
+    #[serde(rename = "TaskID")]
+    pub task: TaskId,
+    /// The worst reason that a balancer has given.
+    pub reason: OutlierReason,
+    /// When the leader heard of it.
+    pub since: Timestamp,
+}
+
+/// Why a task is avoided. Later values are worse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OutlierReason {
+    /// Its answers take much longer.
+    Slow,
+    /// It has stopped answering.
+    Silent,
+    /// Its requests get 5xx or end without an answer.
+    Failing,
 }
 
 /// The evidence that most requests of a service fail.
@@ -81,7 +109,13 @@ impl FailedRequests {
     /// Whether nothing is known to fail.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.outage.is_none() && self.suspects.is_none()
+        self.outage.is_none() && self.suspects.is_none() && self.avoided.is_empty()
+    }
+
+    /// Present if balancers avoid this task.
+    #[must_use]
+    pub fn avoidance(&self, task: &TaskId) -> Option<&AvoidedTask> {
+        self.avoided.iter().find(|avoided| avoided.task == *task)
     }
 
     /// Whether an update must not trust this task.
@@ -119,6 +153,16 @@ impl Service {
 impl fmt::Display for RequestTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {}", self.errors, self.requests)
+    }
+}
+
+impl fmt::Display for AvoidedTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.reason {
+            OutlierReason::Slow => "avoided: answers much more slowly than the other tasks",
+            OutlierReason::Silent => "avoided: does not answer",
+            OutlierReason::Failing => "avoided: fails more requests than the other tasks",
+        })
     }
 }
 

@@ -106,7 +106,9 @@ pub use engine::{
 };
 pub(crate) use engine::{capability, security_option};
 pub use engine_network::EngineNetwork;
-pub use failed_requests::{FailedRequests, RequestOutage, RequestTotals, SuspectTasks};
+pub use failed_requests::{
+    AvoidedTask, FailedRequests, OutlierReason, RequestOutage, RequestTotals, SuspectTasks,
+};
 pub use file::{Content, Delivered, FileKind, FileReference, FileSpec, StoredFile};
 pub use file_template::{FilePart, InvalidFileTemplate, file_template};
 pub use forward::{Forward, InvalidForward};

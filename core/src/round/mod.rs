@@ -34,7 +34,7 @@ use crate::autoscale::{Autoscaler, CpuUse};
 use crate::command::Command;
 use crate::decision::Decision;
 use crate::drain::{Acks, NodeAck};
-use crate::failed_requests::RequestMonitor;
+use crate::failed_requests::{OutlierReports, RequestMonitor};
 use crate::model::{NodeId, RequestTotals, TaskId, Timestamp, Version};
 use crate::release::Counted;
 use crate::schema::{self, Asked, Feature};
@@ -68,6 +68,8 @@ pub struct Heard {
     pub counted: Vec<Counted>,
     /// The requests of tasks that nodes have reported since the last round.
     pub requests: BTreeMap<TaskId, RequestTotals>,
+    /// The tasks that balancers avoid.
+    pub outliers: OutlierReports,
     /// The recent CPU use of tasks. It is read only if [`Rounds::are_chores_due`].
     pub cpu: BTreeMap<TaskId, CpuUse>,
     /// The Auto Scaling group and the load of hosts. They are read at the same times.
@@ -146,6 +148,7 @@ impl Rounds {
             leader_for,
         };
         add(&mut all, release::advance(state, &counts, now));
+        self.requests.note_outliers(state, &heard.outliers, now);
         add(&mut all, self.requests.decide(state, &heard.requests, now));
         if leader_for >= REPORTS_ARRIVE {
             add(&mut all, handover::advance(state, now));

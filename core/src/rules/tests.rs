@@ -56,7 +56,7 @@ fn defaults_are_compared_by_every_manager() {
     let defaults = (lb, update, restart, placement.strategy);
     assert_eq!(
         serde_json::to_string(&defaults).unwrap(),
-        "[{\"LBPolicy\":\"round-robin\",\"LBPreferLocal\":false,\"LBPreferZone\":false,\"DrainTimeout\":10000000000,\"EndpointMode\":\"vip\"},\
+        "[{\"LBPolicy\":\"round-robin\",\"LBPreferLocal\":false,\"LBPreferZone\":false,\"LBOutlierDetection\":true,\"DrainTimeout\":10000000000,\"EndpointMode\":\"vip\"},\
          {\"Parallelism\":1,\"Delay\":0,\"Monitor\":5000000000,\"MaxFailureRatio\":0.0,\
          \"FailureAction\":\"pause\",\"Order\":\"stop-first\",\"ProgressDeadline\":600000000000},\
          {\"Condition\":\"any\",\"Delay\":0,\"MaxAttempts\":0,\"Window\":0},\"spread\"]"

@@ -145,12 +145,14 @@ pub(super) fn table(version: u64, endpoints: &str) -> Table {
         },
         host: None,
         is_private: false,
+        version: 0,
     };
     let listener = Listener {
         listen: 80.into(),
         service: "ng".to_owned(),
         policy: Default::default(),
         prefer_local: false,
+        outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
         accept_proxy: Vec::new(),

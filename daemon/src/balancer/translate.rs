@@ -8,12 +8,12 @@ use swarmlet_agent::{RoutedListener, RoutedTable, SinkReport};
 use swarmlet_core::endpoints::{ListenAddress, Passwords, Redirect, ServerCertificate};
 use swarmlet_core::guards;
 use swarmlet_core::model::{
-    Cidr, Forward, LbPolicy, PortOptions, PortProblem, PortRoute, Protocol, ProxyProtocol,
-    RouteOption, TaskId,
+    Cidr, Forward, LbPolicy, OutlierReason, PortOptions, PortProblem, PortRoute, Protocol,
+    ProxyProtocol, RouteOption, TaskId,
 };
 use swarmlet_kernel_path::Key;
 use swarmlet_lb::proxy;
-use swarmlet_lb::status::Summary;
+use swarmlet_lb::status::{self, Summary};
 use swarmlet_lb::table::{self, Credential, Endpoint, EndpointState, Host, Listener, Table};
 use swarmlet_network::table::Published;
 
@@ -74,7 +74,7 @@ fn listener(
             node.to_string()
         }),
         local: endpoint.local,
-        version: 0,
+        version: endpoint.version,
         is_private: endpoint.is_private && !endpoint.local,
         proxy_protocol: endpoint.proxy_protocol.map(|version| match version {
             ProxyProtocol::V1 => proxy::Version::V1,
@@ -91,7 +91,7 @@ fn listener(
         service: listener.service.clone(),
         policy: policy(listener.policy),
         prefer_local: listener.prefer_local,
-        outlier_detection: false,
+        outlier_detection: listener.outlier_detection,
         expects_endpoint: listener.expects_endpoint,
         opens_on_request: listener.opens_on_request,
         accept_proxy: accept_proxy.iter().map(network).collect(),
@@ -203,6 +203,15 @@ fn network(network: &Cidr) -> swarmlet_lb::network::Network {
         .expect("a network of the model has no more bits than its address")
 }
 
+fn outlier((id, reason): &(String, status::OutlierReason)) -> Option<(TaskId, OutlierReason)> {
+    let reason = match reason {
+        status::OutlierReason::Slow => OutlierReason::Slow,
+        status::OutlierReason::Silent => OutlierReason::Silent,
+        status::OutlierReason::Failing => OutlierReason::Failing,
+    };
+    Some((TaskId::parse(id).ok()?, reason))
+}
+
 /// The report for the agent: from the listening balancer, which is first, and about the
 /// remaining connections of the replaced ones. `relayed` is the version that the relays use: a
 /// table is acknowledged once neither chooses endpoints from an earlier one.
@@ -215,11 +224,13 @@ pub(super) fn report(generations: &[Summary], relayed: u64) -> SinkReport {
         }
     }
     let current = generations.first();
+    let avoided = current.into_iter().flat_map(|summary| &summary.avoided);
     let errors = current.map(|summary| summary.port_errors.iter());
     SinkReport {
         version: current.map_or(0, |summary| summary.table_version.min(relayed)),
         draining,
         counted: splits::counted(generations),
+        avoided: avoided.filter_map(outlier).collect(),
         port_problems: errors
             .into_iter()
             .flatten()

@@ -208,7 +208,7 @@ fn translate_service(service: &NetworkService, ports: Vec<u16>, tasks: Vec<Task>
         address: service.address,
         policy: policy(service.policy),
         prefer_local: service.prefer_local,
-        outlier_detection: false,
+        outlier_detection: service.outlier_detection,
         ports,
         uses_starting: false,
         weights: BTreeMap::new(),
@@ -243,7 +243,7 @@ fn tasks(networks: &NodeNetworks, service: &NetworkService) -> Vec<Task> {
             node: task.node.to_string(),
             address: task.address,
             listening,
-            version: 0,
+            version: task.version,
             state,
             identity: task.identity.as_ref().map(|identity| Identity {
                 slot: identity.slot,

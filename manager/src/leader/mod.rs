@@ -176,6 +176,7 @@ fn hear(raft: &Raft, volatile: &VolatileState, state: &State, began: Instant) ->
         acks: volatile.acks(now).nodes,
         counted: volatile.counted(now).counted,
         requests: volatile.take_requests(),
+        outliers: volatile.outliers(),
         ..Heard::default()
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use swarmlet_core::autoscale::{self, CpuUse};
 use swarmlet_core::diagnosis::Heard;
 use swarmlet_core::drain::{Acks, NodeAck};
+use swarmlet_core::failed_requests::OutlierReports;
 use swarmlet_core::guard_delivery::GuardChanges;
 use swarmlet_core::model::{NodeId, RequestTotals, TaskId, Version};
 use swarmlet_core::release::{self, Counted};
@@ -48,6 +49,7 @@ struct Inner {
     guards: GuardChanges,
     /// What the balancers of each node have counted for releases.
     counted: BTreeMap<NodeId, Vec<Counted>>,
+    outliers: OutlierReports,
     observations: BTreeMap<NodeId, Seen>,
     clocks: BTreeMap<NodeId, Clock>,
     /// The last agent heard for each node, and the time.
@@ -153,6 +155,8 @@ impl VolatileState {
                     wake |= inner.acks.hear(node, ack);
                     let before = inner.counted.insert(node.clone(), table.counted.clone());
                     wake |= before.unwrap_or_default() != table.counted;
+                    let before = inner.outliers.insert(node.clone(), table.avoided.clone());
+                    wake |= before.unwrap_or_default() != table.avoided;
                 }
             }
         }
@@ -177,6 +181,7 @@ impl VolatileState {
         inner.speakers.retain(|node, _| state.node(node).is_some());
         inner.hosts.retain(|node, _| state.node(node).is_some());
         inner.counted.retain(|node, _| state.node(node).is_some());
+        inner.outliers.retain(|node, _| state.node(node).is_some());
         let acks = &mut inner.acks.nodes;
         acks.retain(|node, _| state.node(node).is_some());
         let since = inner.since.unwrap_or(now);
@@ -289,6 +294,15 @@ impl VolatileState {
             .cpu
             .values()
             .flat_map(|(report, _)| report.tasks.clone())
+            .collect()
+    }
+
+    /// The reports of the nodes that avoid any task.
+    pub(crate) fn outliers(&self) -> OutlierReports {
+        let inner = self.lock();
+        let reports = inner.outliers.iter().filter(|(_, tasks)| !tasks.is_empty());
+        reports
+            .map(|(node, tasks)| (node.clone(), tasks.clone()))
             .collect()
     }
 

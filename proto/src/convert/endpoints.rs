@@ -71,6 +71,7 @@ impl From<&Listener> for v1::Listener {
             service_name: listener.service_name.clone(),
             policy: v1::LbPolicy::from(listener.policy).into(),
             prefer_local: listener.prefer_local,
+            outlier_detection: listener.outlier_detection,
             expects_endpoint: listener.expects_endpoint,
             opens_on_request: listener.opens_on_request,
             endpoints: messages(&listener.endpoints),
@@ -95,6 +96,7 @@ impl TryFrom<v1::Listener> for Listener {
             service_name: message.service_name,
             policy: enumeration::<v1::LbPolicy, _>("policy", message.policy)?,
             prefer_local: message.prefer_local,
+            outlier_detection: message.outlier_detection,
             expects_endpoint: message.expects_endpoint,
             opens_on_request: message.opens_on_request,
             endpoints: list("endpoints", message.endpoints)?,
@@ -111,6 +113,7 @@ impl From<&Endpoint> for v1::Endpoint {
             local: endpoint.local.map(|address| address.to_string()),
             is_private: endpoint.is_private,
             weight: endpoint.weight,
+            version: endpoint.version,
             proxy_protocol: proxy_protocol_to(endpoint.proxy_protocol),
             state: v1::EndpointState::from(endpoint.state).into(),
         }
@@ -129,6 +132,7 @@ impl TryFrom<v1::Endpoint> for Endpoint {
             local: local.map(|text| address("local", text)).transpose()?,
             is_private: message.is_private,
             weight: message.weight,
+            version: message.version,
             proxy_protocol: proxy_protocol_from(message.proxy_protocol)?,
             state: enumeration::<v1::EndpointState, _>("state", message.state)?,
         })

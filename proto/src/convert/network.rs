@@ -87,11 +87,12 @@ record!(NetworkService {
     address,
     policy,
     prefer_local,
+    outlier_detection,
     expects_endpoint,
     tasks
 });
 record!(NetworkTask {
-    id, address, listening, state, identity; node = node_id
+    id, address, listening, state, identity, version; node = node_id
 });
 record!(TaskIdentity {
     slot,

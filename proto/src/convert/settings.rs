@@ -86,6 +86,7 @@ record!(LbConfig {;
     policy = policy,
     prefer_local = prefer_local,
     prefer_zone = prefer_zone,
+    outlier_detection = outlier_detection,
     drain_timeout = drain_timeout_ns,
     endpoint_mode = endpoint_mode
 });
@@ -173,6 +174,11 @@ pub(super) const LATER: &[(u32, &[u32])] = &[
     (4, &[900, 12, 10, 4]), // LbConfig.prefer_zone
     (4, &[900, 16, 10, 4]), // LbConfig.prefer_zone
     (4, &[901, 3, 5, 2, 10, 4]), // LbConfig.prefer_zone
+    (4, &[4, 5, 10, 5]), // LbConfig.outlier_detection
+    (4, &[4, 8, 10, 5]), // LbConfig.outlier_detection
+    (4, &[900, 12, 10, 5]), // LbConfig.outlier_detection
+    (4, &[900, 16, 10, 5]), // LbConfig.outlier_detection
+    (4, &[901, 3, 5, 2, 10, 5]), // LbConfig.outlier_detection
     (2, &[4, 5, 380, 1]), // ReleaseConfig.strategy
     (2, &[4, 8, 380, 1]), // ReleaseConfig.strategy
     (2, &[900, 12, 380, 1]), // ReleaseConfig.strategy

@@ -513,6 +513,8 @@ pub struct LbConfig {
     pub prefer_local: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "4")]
     pub prefer_zone: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "5")]
+    pub outlier_detection: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "3")]
     pub drain_timeout_ns: ::core::option::Option<u64>,
     #[prost(enumeration = "EndpointMode", optional, tag = "400")]
@@ -2992,12 +2994,23 @@ pub struct Service {
     #[prost(message, optional, tag = "520")]
     pub failed_requests: ::core::option::Option<FailedRequests>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FailedRequests {
     #[prost(message, optional, tag = "1")]
     pub outage: ::core::option::Option<RequestOutage>,
     #[prost(message, optional, tag = "2")]
     pub suspects: ::core::option::Option<SuspectTasks>,
+    #[prost(message, repeated, tag = "3")]
+    pub avoided: ::prost::alloc::vec::Vec<AvoidedTask>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AvoidedTask {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(enumeration = "OutlierReason", tag = "2")]
+    pub reason: i32,
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestOutage {
@@ -3949,6 +3962,8 @@ pub struct NetworkService {
     /// Empty: the service is in no stack.
     #[prost(string, tag = "190")]
     pub stack: ::prost::alloc::string::String,
+    #[prost(bool, tag = "60")]
+    pub outlier_detection: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkTask {
@@ -3965,6 +3980,8 @@ pub struct NetworkTask {
     /// Absent for a task with the defaults of version 0.1.0.
     #[prost(message, optional, tag = "190")]
     pub identity: ::core::option::Option<TaskIdentity>,
+    #[prost(uint64, tag = "60")]
+    pub version: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskIdentity {
@@ -4046,6 +4063,8 @@ pub struct Listener {
     /// Whether no task keeps the port open, so that a refusal says nothing about a task.
     #[prost(bool, tag = "470")]
     pub opens_on_request: bool,
+    #[prost(bool, tag = "60")]
+    pub outlier_detection: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
@@ -4069,6 +4088,8 @@ pub struct Endpoint {
     /// Absent: the task gets no PROXY protocol header.
     #[prost(enumeration = "ProxyProtocol", optional, tag = "10")]
     pub proxy_protocol: ::core::option::Option<i32>,
+    #[prost(uint64, tag = "60")]
+    pub version: u64,
 }
 /// A problem of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4493,6 +4514,38 @@ impl ProxyProtocol {
             "PROXY_PROTOCOL_UNSPECIFIED" => Some(Self::Unspecified),
             "PROXY_PROTOCOL_V1" => Some(Self::V1),
             "PROXY_PROTOCOL_V2" => Some(Self::V2),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OutlierReason {
+    Unspecified = 0,
+    Slow = 1,
+    Silent = 2,
+    Failing = 3,
+}
+impl OutlierReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OUTLIER_REASON_UNSPECIFIED",
+            Self::Slow => "OUTLIER_REASON_SLOW",
+            Self::Silent => "OUTLIER_REASON_SILENT",
+            Self::Failing => "OUTLIER_REASON_FAILING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OUTLIER_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "OUTLIER_REASON_SLOW" => Some(Self::Slow),
+            "OUTLIER_REASON_SILENT" => Some(Self::Silent),
+            "OUTLIER_REASON_FAILING" => Some(Self::Failing),
             _ => None,
         }
     }
@@ -8413,6 +8466,9 @@ pub struct TableReport {
     /// One entry for each canary or blue-green update.
     #[prost(message, repeated, tag = "380")]
     pub counted: ::prost::alloc::vec::Vec<Counted>,
+    /// The tasks that the balancer avoids. They have no time.
+    #[prost(message, repeated, tag = "60")]
+    pub avoided: ::prost::alloc::vec::Vec<AvoidedTask>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainingEndpoint {
@@ -12819,7 +12875,7 @@ pub struct AutoscaleService {
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NoteFailedRequests {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,

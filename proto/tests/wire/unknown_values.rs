@@ -15,7 +15,8 @@ use protox::prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescrip
 use swarmlet_core::diagnosis::Peer;
 use swarmlet_core::endpoints::EndpointState;
 use swarmlet_core::model::{
-    LbPolicy, Node, NodeId, NodeProblem, Place, PortProblem, ServiceId, TaskId,
+    AvoidedTask, LbPolicy, Node, NodeId, NodeProblem, OutlierReason, Place, PortProblem, ServiceId,
+    TaskId,
 };
 use swarmlet_proto::convert::{LenientReader, pack_tasks};
 use swarmlet_proto::v1;
@@ -268,6 +269,7 @@ fn of_node(agent: &MessageDescriptor, manager: &MessageDescriptor, node: Node) -
     };
     let report = v1::TableReport {
         port_problems: node.port_problems.iter().map(Into::into).collect(),
+        avoided: v1::AvoidedTask::list(&[(TaskId::from_random(1), OutlierReason::Slow)].into()),
         ..v1::TableReport::default()
     };
     let (spec, wanted) = (v1::NodeSpec::from(&node.spec), node.spec);
@@ -277,7 +279,10 @@ fn of_node(agent: &MessageDescriptor, manager: &MessageDescriptor, node: Node) -
             lines::<NodeProblem>(LenientReader::default().list("problems", it.problems))
         }),
         sample!(agent, AgentMessage, Said::Table, report, |it| {
-            lines::<PortProblem>(LenientReader::default().list("problems", it.port_problems))
+            let reader = LenientReader::default();
+            let mut read = lines::<PortProblem>(reader.list("problems", it.port_problems));
+            read.extend(lines::<AvoidedTask>(reader.list("avoided", it.avoided)));
+            read
         }),
         // An unknown value of these leaves everything as it was known.
         sample!(manager, ManagerMessage, Told::Spec, spec, |it| {

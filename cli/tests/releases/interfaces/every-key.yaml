@@ -153,6 +153,7 @@ services:
     x-lb-policy: least-conn
     x-lb-prefer-local: true
     x-lb-prefer-zone: true
+    x-lb-outlier-detection: false
     x-drain-timeout: 7s
     x-update-canary: 25%
     x-update-bake: 8m

@@ -277,6 +277,11 @@ settings! {
             help: "Prefer tasks in the zone of the node that accepts the connection, as far as all tasks still get an \
                    even share",
         }
+        #[serde(rename = "LBOutlierDetection")]
+        5 => outlier_detection: bool = (true) {
+            flag: "lb-outlier-detection", schema: 4,
+            help: "Avoid a task that fails, is silent or is much slower while the other tasks are not",
+        }
         #[serde(serialize_with = "nanoseconds")]
         3 => drain_timeout: Duration = (DRAIN_TIMEOUT) {
             flag: "drain-timeout",

@@ -86,6 +86,7 @@ pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
         found.extend(ports::closed(state, service, now));
         found.extend(services::find(state, service, now));
         found.extend(requests::find(service));
+        found.extend(requests::avoided(state, service));
         found.extend(ports::private(state, service));
         found.extend(inner_volumes::find(state, service));
     }

@@ -1,4 +1,4 @@
-//! Services whose requests mostly fail.
+//! Services whose requests mostly fail, and tasks that balancers avoid.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use super::FindingLevel::Warning;
 use super::{FAILING, Finding};
 use crate::condition;
 use crate::model::Service;
+use crate::state::State;
 
 /// A program may answer with errors while it warms up.
 const POSTED_AFTER: Duration = Duration::from_secs(30);
@@ -20,4 +21,18 @@ pub(super) fn find(service: &Service) -> Option<Finding> {
     let found = Warning.of("services", text, &service.failing_advice());
     let posted_from = outage.since.after(POSTED_AFTER);
     Some(found.posted(FAILING, name, Some(posted_from)).outage())
+}
+
+pub(super) fn avoided(state: &State, service: &Service) -> Vec<Finding> {
+    let name = &service.spec.name;
+    let found = service.failed_requests.avoided.iter().filter_map(|avoided| {
+        let task = state.task(&avoided.task).filter(|task| task.is_member())?.name();
+        let remedy = format!(
+            "read `swarmlet service logs {}`; `swarmlet service update --force {name}` replaces the tasks",
+            avoided.task
+        );
+        let found = Warning.of("services", format!("task {task} is {avoided}"), &remedy);
+        Some(found.posted("task-avoided", &task, Some(avoided.since.after(POSTED_AFTER))))
+    });
+    found.collect()
 }

@@ -1,5 +1,6 @@
 //! The part of the routing table for connections between containers.
 
+use std::cell::LazyCell;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::identity::{self, TaskIdentity};
@@ -54,6 +55,8 @@ pub struct NetworkService {
     pub policy: LbPolicy,
     /// Whether tasks on the client's node are preferred.
     pub prefer_local: bool,
+    /// Whether a balancer avoids a task that clearly does worse than the others of its version.
+    pub outlier_detection: bool,
     /// As [`Listener::expects_endpoint`](super::Listener). `None` in tables of earlier releases.
     pub expects_endpoint: Option<bool>,
     /// Its tasks in this network. A task is listed as soon as it has a node, so that every node knows the owner of its
@@ -76,6 +79,8 @@ pub struct NetworkTask {
     pub state: NetworkTaskState,
     /// How its peers know it. `None` for a task with the [defaults](crate::defaults) of version 0.1.0.
     pub identity: Option<TaskIdentity>,
+    /// Tasks of a service with the same number run the same specification.
+    pub version: u64,
 }
 
 /// Whether a task gets connections through the address of its service.
@@ -121,10 +126,20 @@ pub(super) fn networks(state: &State) -> Vec<NetworkTable> {
 
 fn in_network(state: &State, network: &Network, service: &Service) -> Option<NetworkService> {
     let serving = serving_nodes(state, &service.id);
+    // Most services are in few of the networks.
+    let versions = LazyCell::new(|| super::versions::labels(state, service));
     let mut tasks: Vec<NetworkTask> = state
         .tasks_of(&service.id)
         .filter(|task| task.is_live())
-        .filter_map(|task| member(state, network, service, task, serving))
+        .filter_map(|task| {
+            member(
+                state,
+                network,
+                service,
+                (task, || versions[&task.id]),
+                serving,
+            )
+        })
         .collect();
     split::hold_back_in_network(state, service, &mut tasks);
     let mut attachments = service.spec.task.attachments();
@@ -145,6 +160,7 @@ fn in_network(state: &State, network: &Network, service: &Service) -> Option<Net
         address: address.map(|own| own.address),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
+        outlier_detection: service.spec.lb.outlier_detection(),
         expects_endpoint: Some(is_served || successor::is_expected(state, service)),
         tasks,
     })
@@ -159,7 +175,7 @@ fn member(
     state: &State,
     network: &Network,
     service: &Service,
-    task: &Task,
+    (task, version): (&Task, impl Fn() -> u64),
     serving: &[NodeState],
 ) -> Option<NetworkTask> {
     let place = task.networks.iter().find(|one| one.id == network.id)?;
@@ -171,6 +187,7 @@ fn member(
         listening: container.map_or_else(Vec::new, |container| container.listening.clone()),
         state: progress(state, task, serving),
         identity: identity::of(state, stack_of(service), task),
+        version: version(),
     })
 }
 

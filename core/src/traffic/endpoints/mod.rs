@@ -24,6 +24,7 @@ mod on_request;
 mod served;
 mod split;
 mod successor;
+mod versions;
 mod zones;
 
 use std::fmt;
@@ -103,6 +104,8 @@ pub struct Listener {
     pub policy: LbPolicy,
     /// Whether a balancer prefers tasks on its own node while these are not clearly busier.
     pub prefer_local: bool,
+    /// Whether a balancer avoids a task that clearly does worse than the others of its version.
+    pub outlier_detection: bool,
     /// Whether clients wait while no endpoint accepts them, because a task serves or is about to.
     pub expects_endpoint: bool,
     /// Whether no task keeps the port open, so that a refusal says nothing about a task.
@@ -133,6 +136,8 @@ pub struct Endpoint {
     pub proxy_protocol: Option<ProxyProtocol>,
     /// Whether it gets new connections.
     pub state: EndpointState,
+    /// Tasks of a service with the same number run the same specification.
+    pub version: u64,
 }
 
 /// Whether an endpoint gets new connections.
@@ -203,8 +208,9 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
     let serving = serving_nodes(state, &service.id);
     let usage = on_request::usage(state, service, port);
     let tasks = state.tasks_of(&service.id);
+    let versions = versions::labels(state, service);
     let mut endpoints: Vec<Endpoint> = tasks
-        .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port, usage))
+        .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port, usage, versions[&task.id]))
         .collect();
     endpoints.sort_by(|a, b| a.task.cmp(&b.task));
     split::hold_back(state, service, port, &mut endpoints);
@@ -221,6 +227,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         service_name: service.spec.name.clone(),
         policy: service.spec.lb.policy(),
         prefer_local: service.spec.lb.prefer_local(),
+        outlier_detection: service.spec.lb.outlier_detection() && usage == Usage::KeptOpen,
         expects_endpoint: match usage {
             Usage::KeptOpen => is_served || successor::is_expected(state, service),
             Usage::Unopened => successor::is_expected(state, service),
@@ -232,7 +239,7 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
     }
 }
 
-fn endpoint(node: &Node, task: &Task, port: &PortSpec, usage: Usage) -> Option<Endpoint> {
+fn endpoint(node: &Node, task: &Task, port: &PortSpec, usage: Usage, version: u64) -> Option<Endpoint> {
     let port = port_of(task, port);
     let host = task.status.ports.iter().find(|found| {
         found.target == port.target
@@ -251,6 +258,7 @@ fn endpoint(node: &Node, task: &Task, port: &PortSpec, usage: Usage) -> Option<E
             .map(|address| SocketAddr::new(address, port.target)),
         is_private: task.is_private(port.protocol, port.target),
         weight: WEIGHT,
+        version,
         proxy_protocol: proxy_protocol(task, port),
         // A task whose checks fail keeps its connections: it may still serve them.
         state: match task.draining {

@@ -34,6 +34,7 @@
 //! | sticky sessions tie one user with bad requests to a task | an old task has failed as well, which excuses the new version |
 
 mod history;
+mod outliers;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -42,10 +43,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::history::{History, SAMPLE};
+pub use self::outliers::OutlierReports;
 use self::update::Update;
 use crate::command::Command;
 use crate::model::{
-    FailedRequests, RequestOutage, RequestTotals, Service, Task, TaskId, TaskState, Timestamp,
+    FailedRequests, OutlierReason, RequestOutage, RequestTotals, Service, Task, TaskId, TaskState,
+    Timestamp,
 };
 use crate::rules;
 use crate::state::State;
@@ -60,6 +63,8 @@ const OUTAGE_OVER_AFTER: Duration = Duration::from_secs(6);
 #[derive(Debug, Default)]
 pub struct RequestMonitor {
     histories: BTreeMap<TaskId, History>,
+    /// When a balancer last avoided each task, and the worst reason.
+    outliers: BTreeMap<TaskId, (Timestamp, OutlierReason)>,
     /// When this leader began to count.
     began: Option<Timestamp>,
 }
@@ -86,6 +91,8 @@ impl RequestMonitor {
         if !rules::is_in_force(state, rules::FAILED_REQUESTS) {
             return Vec::new();
         }
+        let avoided = self.outliers.keys().filter_map(|id| state.task(id));
+        with_errors.extend(avoided.map(|task| &task.service));
         let doubtful = state.services().filter(|service| {
             !service.removing
                 && (with_errors.contains(&service.id)
@@ -94,6 +101,7 @@ impl RequestMonitor {
         });
         let cases = doubtful.map(|service| Case {
             histories: &self.histories,
+            outliers: &self.outliers,
             began,
             state,
             service,
@@ -111,6 +119,7 @@ impl RequestMonitor {
 /// A service at one moment.
 struct Case<'a> {
     histories: &'a BTreeMap<TaskId, History>,
+    outliers: &'a BTreeMap<TaskId, (Timestamp, OutlierReason)>,
     began: Timestamp,
     state: &'a State,
     service: &'a Service,
@@ -123,6 +132,7 @@ impl<'a> Case<'a> {
         let found = FailedRequests {
             outage: self.outage(),
             suspects: update::suspects(self, update.as_ref()),
+            avoided: self.avoided(),
         };
         let since = found.suspects.as_ref().and_then(|suspects| suspects.since);
         let failure = update

@@ -28,6 +28,7 @@ struct Site {
     opens_after: u64,
     ticks: u64,
     sent: usize,
+    outliers: OutlierReports,
 }
 
 impl Site {
@@ -47,6 +48,7 @@ impl Site {
             opens_after: 0,
             ticks: 0,
             sent: 0,
+            outliers: OutlierReports::new(),
         };
         site.world.create(1, web);
         site.run(12);
@@ -88,6 +90,7 @@ impl Site {
     fn tick(&mut self) {
         let heard = Heard {
             requests: self.request(),
+            outliers: self.outliers.clone(),
             ..Heard::default()
         };
         let (state, now) = (&self.world.state, self.world.now);
@@ -434,4 +437,57 @@ fn slow_under_a_thousandth_of_healthy_updates_fail() {
     let failures = failures_among_healthy_updates(10_000);
     println!("{failures} of 10,000 healthy updates failed");
     assert!(failures < 10);
+}
+
+#[test]
+fn an_avoided_task_is_a_finding_until_no_balancer_has_named_it_for_a_while() {
+    let mut site = Site::new(3, "0", 10, |_| {});
+    let task = site.world.state.tasks().next().unwrap().clone();
+    let found = |site: &Site| {
+        let all = findings::all(&site.world.state, site.world.now).into_iter();
+        Vec::from_iter(
+            all.filter(|one| one.kind == "task-avoided")
+                .map(|one| one.text),
+        )
+    };
+    let report = [(task.id.clone(), OutlierReason::Silent)].into();
+    site.outliers.insert(task.node.clone().unwrap(), report);
+    site.run(1);
+    let expected = [format!("task {} is avoided: does not answer", task.name())];
+    assert_eq!(found(&site), expected);
+    site.outliers.clear();
+    site.rounds = Rounds::default();
+    site.run(9);
+    assert_eq!(found(&site), expected);
+    site.run(2);
+    assert!(found(&site).is_empty() && site.service().failed_requests.is_empty());
+}
+
+#[test]
+fn balancers_compare_scaled_tasks_with_each_other_and_new_tasks_only_after_their_update() {
+    let mut site = Site::new(2, "0", 10, |_| {});
+    let versions = |site: &Site| {
+        let table = crate::endpoints::derive(&site.world.state);
+        let labels = table.listeners[0].endpoints.iter().map(|endpoint| {
+            let task = site.world.state.task(&endpoint.task).unwrap();
+            (task.spec.containers[0].image.clone(), endpoint.version)
+        });
+        Vec::from_iter(labels.collect::<BTreeSet<_>>())
+    };
+    site.world.update(1, |web| web.mode = spec("web", 4).mode);
+    site.run(5);
+    let before = versions(&site);
+    site.start("1");
+    while versions(&site)
+        .iter()
+        .filter(|(image, _)| image == "1")
+        .count()
+        < 2
+    {
+        assert!(site.service().is_updating() && site.ticks < 200);
+        site.tick();
+    }
+    assert_eq!(versions(&site)[..1], before);
+    site.finish();
+    assert_eq!(versions(&site).len(), 1);
 }

@@ -24,6 +24,7 @@ fn tables_are_translated() {
         weight: 1,
         local: number == 1,
         is_private: false,
+        version: 0,
         proxy_protocol: Some(ProxyProtocol::V2).filter(|_| draining),
         draining,
     };
@@ -33,6 +34,7 @@ fn tables_are_translated() {
         service: "ng".to_owned(),
         policy: LbPolicy::LeastConn,
         prefer_local: true,
+        outlier_detection: false,
         expects_endpoint: false,
         opens_on_request: false,
         options: PortOptions {

@@ -28,6 +28,7 @@ fn task(number: u8, on: u128, state: NetworkTaskState, listening: &[u16]) -> Net
         listening: listening.to_vec(),
         state,
         identity: None,
+        version: 0,
     }
 }
 
@@ -59,6 +60,7 @@ fn networks(tasks: Vec<NetworkTask>, own: Vec<(TaskId, OwnTask)>) -> NodeNetwork
         address: Some(address(200)),
         policy: LbPolicy::LeastConn,
         prefer_local: true,
+        outlier_detection: false,
         expects_endpoint: None,
         tasks,
     };

@@ -497,6 +497,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
                 address,
                 local,
                 is_private: weight % 2 == 0,
+                version: u64::from(weight) << 8,
                 weight,
                 proxy_protocol: proxy,
                 state,
@@ -508,7 +509,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
         listen,
         service_id(),
         text(),
-        (lb_policy(), any::<[bool; 2]>(), https::options()),
+        (lb_policy(), any::<[bool; 3]>(), https::options()),
         vec(endpoint, 0..3),
     )
         .prop_map(|(listen, service, service_name, lb, endpoints)| Listener {
@@ -519,6 +520,7 @@ pub(crate) fn table() -> impl Strategy<Value = Table> {
             prefer_local: lb.1[0],
             expects_endpoint: lb.1[1],
             opens_on_request: lb.1[0] != lb.1[1],
+            outlier_detection: lb.1[2],
             options: lb.2,
             endpoints,
         });

@@ -120,10 +120,11 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         any::<Ipv4Addr>(),
         ports,
         state,
-        option::of(identity),
+        (option::of(identity), any::<u64>()),
     )
         .prop_map(
-            |(id, node, address, listening, state, identity)| NetworkTask {
+            |(id, node, address, listening, state, (identity, version))| NetworkTask {
+                version,
                 id,
                 node,
                 address,
@@ -137,7 +138,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
         (text(), text()),
         vec(text(), 0..3),
         option::of(any::<Ipv4Addr>()),
-        (lb_policy(), any::<bool>(), any::<Option<bool>>()),
+        (lb_policy(), any::<[bool; 2]>(), any::<Option<bool>>()),
         vec(task, 0..3),
     )
         .prop_map(
@@ -146,7 +147,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
                 (name, stack),
                 aliases,
                 address,
-                (policy, prefer_local, expects_endpoint),
+                (policy, [prefer_local, outlier_detection], expects_endpoint),
                 tasks,
             )| {
                 NetworkService {
@@ -157,6 +158,7 @@ pub(super) fn network_tables() -> impl Strategy<Value = Vec<NetworkTable>> {
                     address,
                     policy,
                     prefer_local,
+                    outlier_detection,
                     expects_endpoint,
                     tasks,
                 }

@@ -4,8 +4,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use swarmlet_core::endpoints::Split;
 use swarmlet_core::model::{
-    Answers, FailedRequests, Release, ReleaseCounts, ReleasePhase, ReleaseStep, RequestOutage,
-    RequestTotals, Served, SuspectTasks,
+    Answers, AvoidedTask, FailedRequests, OutlierReason, Release, ReleaseCounts, ReleasePhase,
+    ReleaseStep, RequestOutage, RequestTotals, Served, SuspectTasks,
 };
 
 use super::{one_of, service_id, task_id, text, timestamp, version};
@@ -130,7 +130,25 @@ pub(crate) fn failed_requests() -> BoxedStrategy<FailedRequests> {
         });
     let suspects = (proptest::option::of(timestamp()), vec(task_id(), 0..3))
         .prop_map(|(since, tasks)| SuspectTasks { since, tasks });
-    (proptest::option::of(outage), proptest::option::of(suspects))
-        .prop_map(|(outage, suspects)| FailedRequests { outage, suspects })
+    let reason = one_of(&[
+        OutlierReason::Slow,
+        OutlierReason::Silent,
+        OutlierReason::Failing,
+    ]);
+    let avoided = (task_id(), reason, timestamp()).prop_map(|(task, reason, since)| AvoidedTask {
+        task,
+        reason,
+        since,
+    });
+    (
+        proptest::option::of(outage),
+        proptest::option::of(suspects),
+        vec(avoided, 0..2),
+    )
+        .prop_map(|(outage, suspects, avoided)| FailedRequests {
+            outage,
+            suspects,
+            avoided,
+        })
         .boxed()
 }

@@ -51,3 +51,26 @@ impl Watch for AnswersDecide {
         }
     }
 }
+
+/// Promises that balancers compare only tasks that should behave alike, and hide no new task from its update.
+pub(super) struct PeersAreAlike;
+
+impl Watch for PeersAreAlike {
+    fn look(&mut self, sight: &Sight<'_>, breaches: &mut Vec<Breach>) {
+        for listener in swarmlet_core::endpoints::derive(sight.state).listeners {
+            let service = sight.state.service(&listener.service).unwrap();
+            let mut first_of_version = std::collections::BTreeMap::new();
+            for endpoint in &listener.endpoints {
+                let task = sight.state.task(&endpoint.task).unwrap();
+                let Some(peer) = first_of_version.insert(endpoint.version, task) else {
+                    continue;
+                };
+                let is_on_trial = service.is_updating() && !service.is_outdated(task);
+                if is_on_trial || Behaviour::of(task) != Behaviour::of(peer) {
+                    let promise = "only tasks of one deployed version are compared";
+                    breaches.push(Breach::new(promise, task.name()));
+                }
+            }
+        }
+    }
+}

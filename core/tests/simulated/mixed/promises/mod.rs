@@ -36,6 +36,7 @@ trait Watch {
 fn watches() -> Vec<Box<dyn Watch>> {
     vec![
         Box::new(answers::AnswersDecide),
+        Box::new(answers::PeersAreAlike),
         Box::new(data::WritesToItsData),
         Box::new(data::HoldsStopTasks),
         Box::new(data::SettingsStay),
