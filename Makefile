@@ -26,7 +26,7 @@ stages = +@times=; for stage in $(1); do \
 	test-units test-scenarios test-raft test-daemons test-crates test-prepare-long test-slow test-simulation \
 	test-other-hosts test-kernel test-docker test-programs test-s3 \
 	faults-doc generate kernel-program record-interfaces static deny \
-	bench bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-scale bench-binaries
+	bench bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale bench-binaries
 
 help: ## Lists the targets.
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | expand -t 14
@@ -269,7 +269,7 @@ BENCH_OUT = $(abspath $(TARGET_DIR))/bench
 SWARMLET_TO_MEASURE = $(or $(SWARMLET_BIN),$(TARGET_DIR)/$(TRIPLE)/release/swarmlet)
 BENCH = SWARMLET_BIN='$(SWARMLET_TO_MEASURE)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
-bench: bench-core bench-lb bench-tls bench-mesh bench-network bench-node bench-cluster bench-scale ## Every benchmark (as root).
+bench: bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale ## Every benchmark (as root).
 
 bench-core: ## Decisions over large clusters, and how their time grows.
 	SWARMLET_BENCH_OUT=$(BENCH_OUT) $(CARGO) bench --locked -p swarmlet-core --bench passes --bench placement
@@ -278,6 +278,9 @@ bench-lb: bench-binaries ## The balancer compared with HAProxy, nginx and nft (a
 	$(BENCH)
 
 bench-tls: bench-binaries ## The cost of HTTPS and of routes, compared with HAProxy and nginx (as root).
+	$(BENCH)
+
+bench-outliers: bench-binaries ## One bad server of ten, compared with HAProxy and nginx (as root; 8 minutes a round).
 	$(BENCH)
 
 bench-mesh: bench-binaries ## Published ports on both paths, compared with nft and HAProxy (as root; 5 minutes).

@@ -16,6 +16,7 @@ mod mesh;
 mod network;
 mod node;
 mod nodes;
+mod outliers;
 mod peers;
 mod report;
 mod scale;
@@ -43,6 +44,8 @@ enum Command {
     Lb(Options),
     /// The cost of HTTPS and of routes, compared with HAProxy.
     Tls(Options),
+    /// Clients of ten servers of which one is bad, compared with HAProxy and nginx.
+    Outliers(Options),
     /// Published ports of a cluster, compared with nft and HAProxy.
     Mesh(Options),
     /// Connections between containers, compared with Docker Swarm's overlay network.
@@ -78,6 +81,7 @@ fn main() -> Result<()> {
     match Command::parse() {
         Command::Lb(options) => Session::run(lb::SUBJECT, options, lb::measure),
         Command::Tls(options) => Session::run(tls::SUBJECT, options, tls::measure),
+        Command::Outliers(options) => Session::run(outliers::SUBJECT, options, outliers::measure),
         Command::Mesh(options) => Session::run(mesh::SUBJECT, options, mesh::measure),
         Command::Network(options) => Session::run(network::SUBJECT, options, network::measure),
         Command::Node { options, sizes } => {

@@ -1,7 +1,7 @@
 //! Measures what HTTPS and routes cost in the stand-alone balancer and in HAProxy and nginx. See `tls/method.md`.
 
 mod routes;
-mod servers;
+pub(crate) mod servers;
 mod workload;
 
 use anyhow::{Context, Result};

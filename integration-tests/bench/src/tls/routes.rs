@@ -5,7 +5,12 @@ use std::{fmt::Write as _, fs, path::Path};
 use anyhow::Result;
 
 /// Listeners for swarmlet's file.
-pub(crate) fn swarmlet(port: u16, count: u16, name: &str, endpoint: u16) -> Result<String> {
+pub(crate) fn swarmlet(
+    port: u16,
+    count: u16,
+    name: &str,
+    [endpoint, second]: [u16; 2],
+) -> Result<String> {
     let mut text = String::new();
     for number in 0..count {
         writeln!(
@@ -13,7 +18,7 @@ pub(crate) fn swarmlet(port: u16, count: u16, name: &str, endpoint: u16) -> Resu
             r#"[[listeners]]
 port = {port}
 route = {{ hosts = ["{name}"], path = "/r{number}" }}
-endpoints = [{{ address = "127.0.0.1:{endpoint}" }}]"#
+endpoints = [{{ address = "127.0.0.1:{endpoint}" }}, {{ address = "127.0.0.1:{second}" }}]"#
         )?;
     }
     Ok(text)
@@ -24,7 +29,7 @@ pub(crate) fn haproxy(
     port: u16,
     count: u16,
     name: &str,
-    endpoint: u16,
+    [endpoint, second]: [u16; 2],
     directory: &Path,
 ) -> Result<String> {
     let (mut text, mut routes) = (String::new(), String::new());
@@ -32,6 +37,7 @@ pub(crate) fn haproxy(
         writeln!(routes, "{name}/r{number}/ b{number}")?;
         writeln!(text, "backend b{number}")?;
         writeln!(text, "  server endpoint 127.0.0.1:{endpoint}")?;
+        writeln!(text, "  server second 127.0.0.1:{second}")?;
     }
     let map = directory.join(format!("{port}.map"));
     fs::write(&map, routes)?;

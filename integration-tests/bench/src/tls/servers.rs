@@ -24,7 +24,9 @@ pub(crate) const NAME: &str = "bench.test";
 /// The processor of the client and the endpoint.
 pub(crate) const LOAD_PROCESSOR: &str = "0";
 const BALANCER_PROCESSOR: &str = "1";
+/// The endpoint has two ports, so that outlier detection has peers to compare.
 const ENDPOINT_PORT: u16 = 8080;
+const SECOND_PORT: u16 = 8081;
 
 /// A process that listens on a port. Dropping this ends it.
 pub(crate) struct Server {
@@ -35,7 +37,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts a command, whose last argument is a file with this configuration.
-    fn start(
+    pub(crate) fn start(
         testbed: &Testbed,
         name: &'static str,
         port: u16,
@@ -77,7 +79,7 @@ events {{ worker_connections 4096; }}
 http {{
   access_log off; sendfile on; keepalive_requests 100000000;
   server {{
-    listen 127.0.0.1:{ENDPOINT_PORT}; root {directory};
+    listen 127.0.0.1:{ENDPOINT_PORT}; listen 127.0.0.1:{SECOND_PORT}; root {directory};
     set $forwarded "$http_x_forwarded_proto $http_x_forwarded_for $http_x_forwarded_host";
     if ($forwarded !~ "^https? 127.0.0.1 {NAME}$") {{ return 400; }}
     location = /small {{ return 200 "ok"; }}
@@ -123,12 +125,12 @@ fn swarmlet(
     count: Option<u16>,
 ) -> Result<Server> {
     let listeners = match count {
-        Some(count) => routes::swarmlet(port, count, NAME, ENDPOINT_PORT)?,
+        Some(count) => routes::swarmlet(port, count, NAME, [ENDPOINT_PORT, SECOND_PORT])?,
         None => format!(
             r#"[[listeners]]
 port = {port}
 tls = {{ names = ["{NAME}"], certificate = "{pem}" }}
-endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}]
+endpoints = [{{ address = "127.0.0.1:{ENDPOINT_PORT}" }}, {{ address = "127.0.0.1:{SECOND_PORT}" }}]
 "#
         ),
     };
@@ -145,7 +147,13 @@ fn haproxy(testbed: &Testbed, port: u16, pem: &str, count: Option<u16>) -> Resul
     // Large buffers help its downloads, but make each small request dearer.
     let buffer = count.map_or(65536, |_| 16384);
     let sections = match count {
-        Some(count) => routes::haproxy(port, count, NAME, ENDPOINT_PORT, testbed.directory())?,
+        Some(count) => routes::haproxy(
+            port,
+            count,
+            NAME,
+            [ENDPOINT_PORT, SECOND_PORT],
+            testbed.directory(),
+        )?,
         None => format!(
             "listen site
   bind 127.0.0.1:{port} ssl crt {pem} alpn h2,http/1.1
@@ -153,6 +161,7 @@ fn haproxy(testbed: &Testbed, port: u16, pem: &str, count: Option<u16>) -> Resul
   http-request set-header X-Forwarded-For %[src]
   http-request set-header X-Forwarded-Host %[req.hdr(host)]
   server endpoint 127.0.0.1:{ENDPOINT_PORT}
+  server second 127.0.0.1:{SECOND_PORT}
 "
         ),
     };
@@ -189,7 +198,9 @@ fn nginx(testbed: &Testbed, port: u16, pem: &str, count: Option<u16>) -> Result<
 events {{ worker_connections 4096; }}
 http {{
   access_log off; keepalive_requests 100000000;
-  upstream endpoint {{ server 127.0.0.1:{ENDPOINT_PORT}; keepalive 64; keepalive_requests 100000000; }}
+  upstream endpoint {{
+    server 127.0.0.1:{ENDPOINT_PORT}; server 127.0.0.1:{SECOND_PORT}; keepalive 64; keepalive_requests 100000000;
+  }}
   server {{
     listen 127.0.0.1:{port}{tls};
     server_name {NAME};
