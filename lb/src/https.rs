@@ -25,7 +25,7 @@
 //! - A connection to an endpoint is reused only after a complete request and response. With a PROXY header, or after
 //!   an NTLM or Negotiate login (`login.rs`), it serves one client.
 //! - A request that cannot be repeated is never sent twice. It reuses a connection only if the endpoint was seen to keep
-//!   connections open (`port/persistence.rs`).
+//!   connections open (`port/persistence.rs`), or if the connection has its login.
 //! - An incomplete body ends with a reset of the connection or stream, in both directions; a gRPC call with `UNAVAILABLE`.
 //! - A client's permit includes one connection to an endpoint. Further streams and kept connections need further
 //!   permits, and leave a quarter to new clients.

@@ -39,8 +39,8 @@ use crate::{
     room::Permit,
 };
 
-/// Prefixes of the schemes, which include `Negotiate` and `Nego2`. WinRM uses the last two.
-const SCHEMES: [&[u8]; 4] = [b"ntlm", b"nego", b"kerberos", b"credssp"];
+/// WinRM uses the last two.
+const SCHEMES: [&[u8]; 5] = [b"ntlm", b"negotiate", b"nego2", b"kerberos", b"credssp"];
 /// Idle links of one client: enough for the routes of a site, and far below the number of its streams.
 const MAX_LINKS: usize = 32;
 
@@ -48,6 +48,8 @@ const MAX_LINKS: usize = 32;
 #[derive(Clone, Copy)]
 pub(super) struct Claim {
     has_login: bool,
+    /// No server could take its `Authorization` for anything but a step of a login.
+    has_token: bool,
     is_from_proxy: bool,
 }
 
@@ -66,8 +68,10 @@ pub(super) struct Logins(Mutex<BTreeMap<usize, Vec<(Link, Permit)>>>);
 impl Claim {
     /// Takes the headers as the client has sent them.
     pub(super) fn of(headers: &HeaderMap, is_trusted: bool) -> Self {
+        let has_login = has_scheme(headers, AUTHORIZATION);
         Self {
-            has_login: has_scheme(headers, AUTHORIZATION),
+            has_login,
+            has_token: has_login && elements(headers, AUTHORIZATION).all(is_step),
             is_from_proxy: is_trusted || headers.contains_key(FORWARDED_FOR),
         }
     }
@@ -78,7 +82,10 @@ impl Claim {
             || self.has_login
             || has_scheme(response.headers(), WWW_AUTHENTICATE)
         {
-            let is_between_steps = self.has_login && response.status() == StatusCode::UNAUTHORIZED;
+            // A 401 without a token may come from the application, after a login that has succeeded.
+            let is_between_steps = self.has_token
+                && response.status() == StatusCode::UNAUTHORIZED
+                && elements(response.headers(), WWW_AUTHENTICATE).any(is_step);
             client.has_login.store(true, Ordering::Relaxed);
             link.owner = Some(Owner {
                 client: client.id(),
@@ -98,7 +105,7 @@ impl Logins {
         port: &Arc<Port>,
         version: Version,
     ) -> Option<(Lease, Link)> {
-        if !client.has_login.load(Ordering::Relaxed) || (claim.is_from_proxy && !claim.has_login) {
+        if !client.has_login.load(Ordering::Relaxed) || (claim.is_from_proxy && !claim.has_token) {
             return None;
         }
         let mut idle = lock(&self.0);
@@ -149,6 +156,16 @@ impl Logins {
 
 fn close(links: impl Iterator<Item = (Link, Permit)>) {
     links.for_each(|(link, _)| link.wire.close_in_order());
+}
+
+/// Whether an element of a header is one of the schemes with a token.
+fn is_step(element: &[u8]) -> bool {
+    let mut words = element.split(|byte| *byte == b' ');
+    let first = words.next().unwrap_or_default();
+    SCHEMES
+        .iter()
+        .any(|scheme| first.eq_ignore_ascii_case(scheme))
+        && words.next().is_some()
 }
 
 fn has_scheme(headers: &HeaderMap, name: HeaderName) -> bool {

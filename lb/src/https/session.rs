@@ -3,7 +3,7 @@
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
@@ -153,7 +153,10 @@ impl Session {
         let descriptor = || Arc::clone(&self.descriptor);
         let (mut own, mut spare) = (descriptor().try_acquire_owned().ok(), None);
         while own.is_none() {
-            spare = self.client.worker.shared.room.take_spare();
+            // The next step of a login needs the link of the last one, which may still take an upload.
+            if self.backlog.is_some() || !self.client.has_login.load(Ordering::Relaxed) {
+                spare = self.client.worker.shared.room.take_spare();
+            }
             if spare.is_some() {
                 break;
             }

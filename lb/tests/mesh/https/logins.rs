@@ -68,16 +68,20 @@ async fn a_login_outlasts_the_pool_and_the_rotation_but_not_a_drain() {
 #[tokio::test]
 async fn a_proxy_keeps_a_connection_only_between_the_steps_of_a_login() {
     let mut site = Site::start().await;
-    for host in ["X-Forwarded-For: 192.0.2.1\r\nHost", "Host"] {
+    for (host, last) in [
+        ("X-Forwarded-For: 192.0.2.1\r\nHost", OK),
+        ("Host", CHALLENGE),
+    ] {
         let login = LOGIN.replace("Host", host);
         let (mut proxy, mut far, _) = site.begin(&login).await;
-        send(&mut far, CHALLENGE).await;
+        send(&mut far, &CHALLENGE.replace("nTLM", "nTLM token")).await;
         body(&mut proxy).await;
         send(&mut proxy, &GET.replace("Host", host)).await;
         let (mut other, _) = site.request().await;
         send(&mut other, CHALLENGE).await;
         body(&mut proxy).await;
-        step(&mut proxy, &mut far, &login, OK).await;
+        // The application may refuse a user whose login has succeeded.
+        step(&mut proxy, &mut far, &login, last).await;
         assert_eq!(rest(&mut far).await.unwrap(), "");
         site.edit_route(trust_loopback).await;
     }
