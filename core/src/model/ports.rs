@@ -161,6 +161,15 @@ impl PortOptions {
         })
     }
 
+    /// Whether a node that ignores the options of the route would let a client do what they forbid.
+    #[must_use]
+    pub fn is_unsafe_without_options(&self) -> bool {
+        let route = self.route.as_ref();
+        let trusts_header =
+            route.is_some_and(|route| route.option(RouteOption::TRUST_HEADER).is_some());
+        self.is_guarded() || self.is_passthrough() || trusts_header
+    }
+
     /// Whether both have a common name, or both have none.
     pub(crate) fn shares_name(&self, other: &Self) -> bool {
         let (own, theirs) = (self.normal_names(), other.normal_names());

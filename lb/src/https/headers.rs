@@ -37,7 +37,7 @@ pub(super) struct Origin<'a> {
 pub(super) fn supply_host(head: &mut request::Parts, local: SocketAddr) -> bool {
     let lacks_host = head.version == Version::HTTP_10
         && head.uri.authority().is_none()
-        && !head.headers.contains_key(HOST);
+        && head.headers.get_all(HOST).iter().all(HeaderValue::is_empty);
     if lacks_host {
         let host = SocketAddr::new(local.ip().to_canonical(), local.port()).to_string();
         head.headers
@@ -240,14 +240,15 @@ fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
 /// Without `Trailer`, hyper sends no trailers, in which a client could forge headers.
 fn is_withheld(name: &str, origin: &Origin<'_>) -> bool {
     // CGI and its successors do not tell `X_Real_IP` from `X-Real-IP`.
-    let mut words = name.split(['-', '_', '.']);
+    let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
+    let mut words = name.split(is_separator);
     let is_forged = name.starts_with('x')
         && words.next() == Some("x")
         && matches!(
             (words.next(), words.next()),
             (Some("forwarded"), _) | (Some("real"), Some("ip"))
         );
-    let is_spelling = |named: &&String| named.split('-').eq(name.split(['-', '_', '.']));
+    let is_spelling = |named: &&String| named.split(is_separator).eq(name.split(is_separator));
     let is_untrusted = match origin.trust_headers.iter().find(is_spelling) {
         Some(named) => !origin.is_trusted || named != name,
         None => is_forged || name == "forwarded",

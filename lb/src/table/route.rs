@@ -117,7 +117,10 @@ impl Table {
     pub(crate) fn with_guarded_endpoints_swapped(mut self) -> Self {
         for listener in &mut self.listeners {
             if let Some(route) = &mut listener.route
-                && (route.allow.is_some() || route.basic_auth.is_some() || route.passthrough)
+                && (route.allow.is_some()
+                    || route.basic_auth.is_some()
+                    || route.passthrough
+                    || !route.trust_headers.is_empty())
             {
                 std::mem::swap(&mut route.guarded_endpoints, &mut listener.endpoints);
             }

@@ -58,7 +58,7 @@ impl From<&Listener> for v1::Listener {
         if let Some(route) = options
             .route
             .as_mut()
-            .filter(|_| !listener.options.is_guarded() && !listener.options.is_passthrough())
+            .filter(|_| !listener.options.is_unsafe_without_options())
         {
             // An older node may serve the route without its options.
             remove_known_notices(route);

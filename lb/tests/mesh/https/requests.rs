@@ -30,7 +30,7 @@ fn check_head(head: &str, lines: &[&str]) {
 async fn forged_and_hop_by_hop_headers_are_removed() {
     let mut site = Site::start().await;
     let request = "GET https://a.test/x?y HTTP/1.1\r\nHost: other\r\nAccept: all\r\n\
-        X-Forwarded-For: 1\r\nX_Forwarded_For: 2\r\nX-Forwarded-Port: 3\r\nX-Real-IP: 4\r\n\
+        X-Forwarded-For: 1\r\nX_Forwarded_For: 2\r\nX~Real~IP: 5\r\nX-Forwarded-Port: 3\r\nX-Real-IP: 4\r\n\
         Forwarded: for=5\r\nConnection: private, x-forwarded-proto, upgrade\r\nPrivate: 6\r\n\
         Upgrade: h2c\r\nKeep-Alive: 7\r\n\r\n";
     let (mut near, mut far, received) = site.begin(request).await;
