@@ -204,7 +204,7 @@ fn key_of_option(text: &str) -> Option<&'static str> {
 
 fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
     let (mut target, mut published) = ("", "");
-    let mut template = port(0, 0);
+    let (mut template, mut client_ca) = (port(0, 0), None);
     for field in item.entries() {
         match field.name {
             "target" => target = field.text()?,
@@ -215,7 +215,8 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
             "x-tls" => {
                 template.options.tls = Some(tls(&field, project, &mut template.options.route)?)
             }
-            "x-client-ca" | "client-ca" => field.error(RouteOption::NO_CLIENT_CA),
+            "x-client-ca" => client_ca = Some(field),
+            "client-ca" => field.error(RouteOption::NO_CLIENT_CA),
             "x-host" | "x-path" => route(&field, &mut template.options.route),
             "x-proxy-protocol" => template.proxy_protocol = field.parsed(proxy_protocol),
             "x-accept-proxy" => {
@@ -232,6 +233,13 @@ fn long(item: &Item<'_>, project: &Project<'_>) -> Option<Vec<PortSpec>> {
                 None => field.unknown(&keys()),
             },
         }
+    }
+    // On other ports the task checks the certificates, and the key is only a note.
+    if let Some(field) = client_ca
+        && template.options.tls.is_some()
+        && !template.options.is_passthrough()
+    {
+        field.error(RouteOption::NO_CLIENT_CA);
     }
     if target.is_empty() {
         item.error("the port has no target: add target: PORT, the port in the container");

@@ -89,8 +89,17 @@ pub(super) async fn accept(
     if let Some(named) = target.and_then(Target::port) {
         port.clone_from(named);
     }
-    // This includes the challenges of an authority, which are for the endpoint's certificate.
-    if matches!(target, Some(Target::Passthrough(_))) {
+    // The challenges of an authority are for the endpoint's certificate, unless the cluster has ordered one.
+    let is_own_challenge = || {
+        let is_challenge = hello
+            .alpn()
+            .into_iter()
+            .flatten()
+            .any(|offered| offered == ACME);
+        let certificates = front.https.certificates.load();
+        is_challenge && name.is_some_and(|name| certificates.challenges.find(name).is_some())
+    };
+    if matches!(target, Some(Target::Passthrough(_))) && !is_own_challenge() {
         wire.put_back(&bytes);
         return Ok((Box::new(wire), Protocol::Raw));
     }

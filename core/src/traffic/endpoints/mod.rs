@@ -276,6 +276,7 @@ fn port_of<'a>(task: &'a Task, port: &'a PortSpec) -> &'a PortSpec {
         true => port,
         false => own()
             .filter(|own| own.published == port.published)
+            .filter(|own| own.options.is_passthrough() == port.options.is_passthrough())
             .find(|own| !own.options.is_other_route(&port.options))
             .unwrap_or(port),
     }

@@ -210,8 +210,15 @@ pub(crate) fn inherit(former: &PortSpec, spec: &ServiceSpec) -> Option<PortSpec>
     let mut port = former.clone();
     if !former.options.reads_http() {
         // A guard must read the requests.
-        let heir = guarded(spec)
-            .find(|new| (new.published, new.protocol) == (former.published, former.protocol))?;
+        // A port with TLS has only its own names.
+        let has_clients = |new: &PortSpec| {
+            former.options.tls.is_none()
+                || new.target == former.target
+                || new.options.shares_name(&former.options)
+        };
+        let heir = guarded(spec).find(|new| {
+            (new.published, new.protocol) == (former.published, former.protocol) && has_clients(new)
+        })?;
         port.options = heir.options.clone();
         return Some(port);
     }

@@ -27,7 +27,6 @@ async fn passthrough_forwards_every_byte_and_no_request_of_another_name() {
     let (mut site, other) = (Site::start().await, web("other").await);
     site.add("*.test", other.address);
     site.add("b.test", other.address);
-    site.table.challenges = vec![site.issue("a.test")];
     site.table.listeners[0].endpoints[0].proxy_protocol = Some(Version::V1);
     site.edit_route(|route| route.passthrough = true).await;
     for (alpn, segment_len) in [("h2", 7), ("acme-tls/1", 9_000)] {
@@ -51,6 +50,10 @@ async fn passthrough_forwards_every_byte_and_no_request_of_another_name() {
     let mut near = site.connect("b.test", "http/1.1").await.unwrap();
     assert_eq!(get(&mut near, "b.test").await, "other");
     assert_has(&get(&mut near, "A.test.").await, "421");
+    // Another port may need a certificate for the name.
+    site.table.challenges = vec![site.issue("a.test")];
+    site.apply().await;
+    site.connect("a.test", "acme-tls/1").await.unwrap();
 }
 
 #[tokio::test]
