@@ -17,21 +17,21 @@ impl Rotation {
         random: u64,
         load: impl Fn(EndpointKey) -> u64,
     ) -> Option<EndpointKey> {
-        let eligible = self.eligible(tried, Member::is_healthy);
+        let mut eligible = self.eligible(tried, Member::is_healthy);
         if let [] | [_] = eligible[..] {
             return eligible.first().map(|member| member.key);
         }
-        let len = eligible.len() as u64;
-        // By weight: two light endpoints would otherwise meet often, and one of them would win.
-        let weights = || eligible.iter().map(|member| u64::from(member.weight));
-        let drawn = random % weights().sum::<u64>().max(1);
-        let before = weights().scan(drawn, |left, weight| {
-            left.checked_sub(weight).map(|rest| *left = rest)
-        });
-        let first = before.count() as u64;
-        // Any index except the first pick.
-        let second = (first + 1 + (random >> 32) % (len - 1)) % len;
-        let [a, b] = [first, second].map(|index| eligible[usize::try_from(index).unwrap_or(0)]);
+        // By weight: a light endpoint would otherwise be picked far more often than its load can justify.
+        let pick = |among: &[&Member], random: u64| {
+            let weights = || among.iter().map(|member| u64::from(member.weight));
+            let drawn = random % weights().sum::<u64>().max(1);
+            let before = weights().scan(drawn, |left, weight| {
+                left.checked_sub(weight).map(|rest| *left = rest)
+            });
+            before.count().min(among.len() - 1)
+        };
+        let a = eligible.swap_remove(pick(&eligible, random));
+        let b = eligible[pick(&eligible, random >> 32)];
         // The load including this connection, divided by the weight.
         let share = |of: &Member, weight: u32| u128::from(load(of.key) + 1) * u128::from(weight);
         let chosen = if share(b, a.weight) < share(a, b.weight) {
