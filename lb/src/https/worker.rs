@@ -21,8 +21,6 @@ use crate::{recent::Buffers, shared::Shared, tcp_info::TcpInfoReader};
 
 /// Time for reset connections to release their memory, before more are chosen.
 const SHED_PAUSE: Duration = Duration::from_millis(10);
-/// How long the thread may keep freed memory. Refilling its cache takes microseconds.
-const CACHE_TIME: Duration = Duration::from_secs(5);
 
 /// The state that the clients of one thread share.
 pub(super) struct Worker {
@@ -56,7 +54,7 @@ impl Worker {
         let running = https.shared.tasks.token();
         let thread = std::thread::Builder::new().name(format!("https-{number}"));
         thread.spawn(move || {
-            let duties = async { tokio::join!(own.pool.expire(), own.shed(), cache_memory()) };
+            let duties = async { tokio::join!(own.pool.expire(), own.shed()) };
             runtime.block_on(ended.run_until_cancelled(duties));
             // Resets the remaining connections.
             drop(runtime);
@@ -99,12 +97,5 @@ impl Worker {
             drop(clients);
             tokio::time::sleep(SHED_PAUSE).await;
         }
-    }
-}
-
-async fn cache_memory() {
-    loop {
-        swarmlet_allocator::renew_cache();
-        tokio::time::sleep(CACHE_TIME).await;
     }
 }

@@ -8,11 +8,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 20] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
-    ("lib/allocator", &[]),
     ("lib/archive", &[]),
     ("lib/http-client", &[]),
     ("lib/aws/fake", &[]),
@@ -27,7 +26,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
         "agent",
         &["core", "archive", "proto", "registry", "aws", "builder"],
     ),
-    ("lb", &["allocator"]),
+    ("lb", &[]),
     ("network/bpf", &[]),
     ("network/kernel-path", &[]),
     ("network", &["core", "proto", "lb", "bpf"]),
