@@ -30,9 +30,6 @@ const TABLE_BYTES_PER_MS: usize = 4_000;
 /// A shorter period would save nothing. The longest is well below the time for which a drain waits for the balancers.
 const PERIODS_MS: RangeInclusive<u64> = 128..=2048;
 
-/// From this size of all tables together, a change gives the nodes enough work to stall a leader that shares processors with them.
-const HEAVY_TABLE_BYTES: usize = 1_000_000;
-
 /// Divides the period into the longest pause. A new session waits for the next derivation.
 const PAUSES_PER_PERIOD: u64 = 8;
 
@@ -120,10 +117,6 @@ pub(crate) async fn run(feed: Feed, raft: Raft, stop: CancellationToken) {
         loop {
             let state = states.borrow_and_update().clone();
             let mut common = feed.shared.common.borrow().clone();
-            // Tasks are created before they are assigned, so the followers hear of the load before it begins.
-            if common.table_bytes >= HEAVY_TABLE_BYTES {
-                raft.expect_load();
-            }
             if deriving.update(&mut common, &state) {
                 feed.shared.common.send_replace(common);
             }

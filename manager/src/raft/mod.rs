@@ -297,11 +297,6 @@ impl Raft {
         self.inner.liveness.slack.get()
     }
 
-    /// Asks the followers for patience during the next seconds, if this manager leads.
-    pub(crate) fn expect_load(&self) {
-        self.inner.liveness.slack.expect_load();
-    }
-
     /// Watches which manager leads.
     #[must_use]
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {

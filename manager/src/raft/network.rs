@@ -38,7 +38,6 @@ const SMALL_BYTES: usize = 16 << 10;
 pub(super) const LATE: Duration = Duration::from_secs(4);
 
 /// The least slack while a large message is on its way. It fills the queues of a slow link before delays can repeat.
-/// An expected load gets the same slack.
 const LARGE_SLACK: Duration = Duration::from_secs(2);
 /// The connections are replaced after calls were unanswered for this time and the slack. TCP retries ever more rarely
 /// after a cut, and would stay silent for seconds after the cut is over.
@@ -137,8 +136,7 @@ impl Network {
     /// The slack that followers must give this leader.
     pub(super) fn slack(&self) -> Duration {
         let own = self.liveness.slack.own();
-        let is_sending = self.large.available_permits() < Semaphore::MAX_PERMITS;
-        if is_sending || self.liveness.slack.expects_load() {
+        if self.large.available_permits() < Semaphore::MAX_PERMITS {
             own.max(LARGE_SLACK)
         } else {
             own

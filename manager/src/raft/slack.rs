@@ -3,9 +3,6 @@
 //! As in Lifeguard, a manager watches its own health too. Its delays are late timers, and slow answers to small calls.
 //! Followers also use their leader's slack, which comes with each append. One outage says nothing about the next
 //! moment, so it slows no election down. But a manager that has just stood still itself cannot judge the silence of others.
-//!
-//! A load that begins suddenly stalls the leader before it can measure anything. So a leader that expects one asks for
-//! slack in advance. This delays only elections, and not the verdict on a silent node.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -50,7 +47,6 @@ struct Delays {
     stall: Option<(Instant, Duration)>,
     /// The leader's slack, and when it was heard.
     told: Option<(Instant, Duration)>,
-    load_expected_until: Option<Instant>,
 }
 
 impl Slack {
@@ -98,15 +94,6 @@ impl Slack {
         let mut delays = self.lock();
         delays.stall.take_if(|(end, _)| end.elapsed() >= BACKLOG);
         delays.told = Some((Instant::now(), leaders.min(MAX_SLACK)));
-    }
-
-    /// The expectation lasts as long as a late timer counts, which then takes its place.
-    pub(crate) fn expect_load(&self) {
-        self.lock().load_expected_until = Some(Instant::now() + RECOVERY);
-    }
-
-    pub(crate) fn expects_load(&self) -> bool {
-        self.lock().load_expected_until > Some(Instant::now())
     }
 
     /// The slack that follows from this manager's own delays.

@@ -28,7 +28,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A lost caller is detected after interval plus timeout. This only frees memory, because heartbeats decide
 /// whether a node is alive. Pings can therefore be much less frequent than those of the callers.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The maximum number of concurrent calls per connection. Followers forward the calls of all their clients over a
 /// single connection. With the usual limit of 200, clients that watch services could block all others.

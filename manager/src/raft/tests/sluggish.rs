@@ -61,18 +61,3 @@ async fn managers_that_answer_after_a_second_elect_a_leader_and_keep_it() {
         .cut_one_way(address(leader), address(5 - leader));
     cluster.raft(leader).linearizable().await.unwrap_err();
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_leader_may_stall_only_while_it_expects_a_load() {
-    let cluster = Cluster::in_memory(3, 1000, 1).await;
-    let term = cluster.term(1);
-    for (after_ms, stays) in [(500, true), (30_000, false)] {
-        cluster.raft(1).expect_load();
-        sleep(Duration::from_millis(after_ms)).await;
-        assert_eq!(cluster.raft(1).slack(), Duration::ZERO, "for nodes");
-        cluster.network.cut(&[address(1)], &[2, 3].map(address));
-        sleep(Duration::from_secs(2)).await;
-        assert_eq!(cluster.term(2) == term, stays);
-        cluster.network.heal();
-    }
-}
