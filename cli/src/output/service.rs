@@ -26,6 +26,9 @@ pub(crate) struct ServiceRow {
     replicas: String,
     image: String,
     ports: String,
+    /// The ports for the table, with ranges joined.
+    #[serde(skip)]
+    ranges: String,
     /// Why tasks are waiting, if any are.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
@@ -67,7 +70,7 @@ impl Row for ServiceRow {
             self.mode.clone(),
             self.replicas.clone(),
             without_digest(&self.image),
-            self.ports.clone(),
+            self.ranges.clone(),
             self.state.clone(),
         ]
     }
@@ -119,10 +122,11 @@ fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> Ser
         .container()
         .map(|container| container.image.clone())
         .unwrap_or_default();
-    let ports: Vec<String> = PortSpec::ranges(&service.spec.ports)
-        .filter(|range| range.port.mode == PortMode::Ingress)
-        .map(published)
-        .collect();
+    let texts = |ports| {
+        let ranges = PortSpec::ranges(ports).filter(|range| range.port.mode == PortMode::Ingress);
+        ranges.map(published)
+    };
+    let ports = Vec::from_iter(service.spec.ports.chunks(1).flat_map(texts));
     ServiceRow {
         id: service.id.to_string(),
         name: service.spec.name.clone(),
@@ -130,6 +134,7 @@ fn row(service: &Service, tasks: &[Task], nodes: &[Node], now: Timestamp) -> Ser
         replicas: condition.counts.to_string(),
         image,
         ports: ports.join(", "),
+        ranges: Vec::from_iter(texts(&service.spec.ports[..])).join(", "),
         reason: waiting,
         state: condition.word.to_string(),
         detail: condition.detail,

@@ -35,6 +35,9 @@ pub(crate) struct TaskRow {
     current_state: String,
     error: String,
     ports: String,
+    /// The ports for the table, with ranges joined.
+    #[serde(skip)]
+    ranges: String,
     /// `new` or `old`, while a canary or a blue-green update compares the two.
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<&'static str>,
@@ -100,7 +103,7 @@ impl Row for TaskRow {
             self.desired_state.clone(),
             self.current_state.clone(),
             error,
-            self.ports.clone(),
+            self.ranges.clone(),
         ]
     }
 
@@ -219,6 +222,7 @@ fn row(
         Some(node) => ("Lost".to_owned(), node.status.since),
         None => (title(&task.status.state.to_string()), task.status.at),
     };
+    let ports = host_ports(task);
     TaskRow {
         id: task.id.to_string(),
         name: task.name(),
@@ -231,7 +235,8 @@ fn row(
         desired_state: title(&task.desired.to_string()),
         current_state: format!("{state} {} ago", ago(now.since(since)).to_lowercase()),
         error: problems::of(task, node, now).join("; "),
-        ports: ports(task),
+        ports: Vec::from_iter(ports.chunks(1).map(range_text)).join(","),
+        ranges: range_text(&ports),
         release: None,
         short_image: task.spec.container().map(short_image).unwrap_or_default(),
         length: Some(length),
@@ -250,18 +255,22 @@ fn short_image(container: &ContainerSpec) -> String {
 }
 
 /// Ports on the task's own host. The ports of the ingress mesh belong to the service.
-fn ports(task: &Task) -> String {
+fn host_ports(task: &Task) -> Vec<PortSpec> {
     let own = task
         .status
         .ports
         .iter()
         .filter(|port| port.mode == PortMode::Host);
-    let mut own = Vec::from_iter(own.map(|port| PortSpec {
+    Vec::from_iter(own.map(|port| PortSpec {
         published: port.host,
         target: port.target,
         protocol: port.protocol,
         ..PortSpec::default()
-    }));
+    }))
+}
+
+fn range_text(ports: &[PortSpec]) -> String {
+    let mut own = ports.to_vec();
     own.sort_by_key(|port| (port.protocol, port.published));
     let ranges = PortSpec::ranges(&own);
     let texts = ranges.map(|range| {

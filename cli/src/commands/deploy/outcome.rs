@@ -221,7 +221,7 @@ mod tests {
             port(5432, Protocol::Tcp, true),
         ];
         let expected = [
-            "answers on port 80, 81 of every node",
+            "answers on port 80-81 of every node",
             "answers on port 5432 of every node, for clients on it",
             "is published on port 53/udp of every node",
         ];
