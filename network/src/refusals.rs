@@ -13,7 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
+use futures_util::future::{BoxFuture, FutureExt, Shared, select_ok};
 use rustix::net::{RecvFlags, recv};
 use socket2::Socket;
 use swarmlet_bpf::{ATTEMPT_LEN, connection_attempts};
@@ -32,8 +32,11 @@ use crate::{judge, pings};
 /// Pause before a bridge is looked for again. The engine creates it together with the first container.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// The attempts of one bridge that may wait for a task's answer. Further ones, as those of a port scan, are refused.
-const MAX_WAITING: usize = 64;
+/// The ports that are probed at a time for one bridge. Attempts for further ones, as those of a port scan, are refused.
+const MAX_PROBES: usize = 64;
+
+/// The attempts that may wait for these probes: the queue of a listening socket has the same length.
+const MAX_WAITING: usize = 4096;
 
 /// For the answers of tasks. A refusal then still arrives before the client repeats its attempt.
 const ASK_TIMEOUT: Duration = Duration::from_millis(800);
@@ -126,6 +129,8 @@ async fn refuse(
     let attempts = UdpSocket::from_std(connection_attempts(bridge)?.into())?;
     let mut packet = [0; ATTEMPT_LEN];
     let (mut doubts, mut waiting) = (Doubts::default(), JoinSet::new());
+    // A pool opens many connections to one port at once. They share a probe.
+    let mut probes: HashMap<SocketAddrV4, Shared<BoxFuture<'static, bool>>> = HashMap::new();
     loop {
         let receive = || {
             let (len, _) = recv(&attempts, &mut packet[..], RecvFlags::empty())?;
@@ -144,14 +149,23 @@ async fn refuse(
         }
         while waiting.try_join_next().is_some() {}
         let tasks = doubts.tasks(&index, attempt);
-        if tasks.is_empty() || waiting.len() >= MAX_WAITING {
+        probes.retain(|_, probe| probe.peek().is_none());
+        let has_room = probes.len() < MAX_PROBES || probes.contains_key(&attempt.destination);
+        if tasks.is_empty() || !has_room || waiting.len() >= MAX_WAITING {
             attempt.refuse(sender);
             continue;
         }
         let (outbound, sender) = (Arc::clone(outbound), Arc::clone(sender));
+        let probe = probes.entry(attempt.destination).or_insert_with(|| {
+            let probe = async move {
+                let asked = listens(&outbound, &tasks, attempt.destination.port());
+                timeout(ASK_TIMEOUT, asked).await.unwrap_or(false)
+            };
+            probe.boxed().shared()
+        });
+        let probe = probe.clone();
         waiting.spawn(async move {
-            let asked = listens(&outbound, &tasks, attempt.destination.port());
-            if timeout(ASK_TIMEOUT, asked).await.unwrap_or(false) {
+            if probe.await {
                 attempt.admit(&packet, &sender);
             } else {
                 attempt.refuse(&sender);
