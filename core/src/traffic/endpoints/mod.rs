@@ -210,7 +210,15 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
     let tasks = state.tasks_of(&service.id);
     let versions = versions::labels(state, service);
     let mut endpoints: Vec<Endpoint> = tasks
-        .filter_map(|task| endpoint(task_node(state, task, serving)?, task, port, usage, versions[&task.id]))
+        .filter_map(|task| {
+            endpoint(
+                task_node(state, task, serving)?,
+                task,
+                port,
+                usage,
+                versions[&task.id],
+            )
+        })
         .collect();
     endpoints.sort_by(|a, b| a.task.cmp(&b.task));
     split::hold_back(state, service, port, &mut endpoints);
@@ -229,7 +237,9 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
         prefer_local: service.spec.lb.prefer_local(),
         outlier_detection: service.spec.lb.outlier_detection() && usage == Usage::KeptOpen,
         expects_endpoint: match usage {
-            Usage::KeptOpen => is_served || successor::is_expected(state, service),
+            Usage::KeptOpen | Usage::HasClosed => {
+                is_served || successor::is_expected(state, service)
+            }
             Usage::Unopened => successor::is_expected(state, service),
             Usage::ComesAndGoes => false,
         },
@@ -239,7 +249,13 @@ fn listener(state: &State, service: &Service, port: &PortSpec) -> Listener {
     }
 }
 
-fn endpoint(node: &Node, task: &Task, port: &PortSpec, usage: Usage, version: u64) -> Option<Endpoint> {
+fn endpoint(
+    node: &Node,
+    task: &Task,
+    port: &PortSpec,
+    usage: Usage,
+    version: u64,
+) -> Option<Endpoint> {
     let port = port_of(task, port);
     let host = task.status.ports.iter().find(|found| {
         found.target == port.target

@@ -650,3 +650,21 @@ fn reports_choose_among_tasks_and_close_no_port() {
     check([&[], &[80]], "2w 1w 2?");
     check([&[], &[]], "2w 2w 2?");
 }
+
+#[test]
+fn clients_wait_for_a_single_port_that_has_closed_before() {
+    let mut world = world(1);
+    let mut db = spec("db", 1);
+    db.ports = vec![ingress(5432, 5432)];
+    world.create(1, db);
+    world.settle();
+    let task = world.members().remove(0);
+    let mut status = observed(&task, TaskState::Running);
+    let mut container = ContainerStatus::default().with_closed(&[]);
+    container.probed.as_mut().unwrap().intermittent.push(5432);
+    status.container = Some(container);
+    let (id, by, status) = (task.id, task.node, Box::new(status));
+    world.ok(Command::ReportTask { id, by, status });
+    let listener = derive(&world.state).listeners.remove(0);
+    assert!(listener.opens_on_request && listener.expects_endpoint);
+}
