@@ -66,13 +66,15 @@ pub(crate) struct Route {
     pub(crate) task: End,
     /// The client as the task sees it.
     pub(crate) source: SocketAddrV4,
+    /// The task has begun the session from another socket. No other task could continue it.
+    is_branch: bool,
 }
 
 impl Sessions {
     /// Returns the task for a client's datagram; `None` if no task is ready.
     pub(crate) fn route(&mut self, index: &Index, ends: Ends, now: Instant) -> Option<Route> {
         self.advance(now);
-        let usable = |route: &Route| is_ready(index, &route.task);
+        let usable = |route: &Route| is_usable(index, route);
         if let Some(route) = self.current.routes.get(&ends).filter(|one| usable(one)) {
             return Some(route.clone());
         }
@@ -81,8 +83,9 @@ impl Sessions {
         let known = known.filter(usable);
         let is_new = known.is_none();
         let route = known.or_else(|| self.choose(index, ends))?;
-        if is_new || route.source != ends.client {
-            let request = (route.source, *route.task.address.ip());
+        let request = (route.source, *route.task.address.ip());
+        let is_unanswered = self.previous.requests.get(&request) == Some(&ends);
+        if is_new || is_unanswered || route.source != ends.client {
             self.current.requests.insert(request, ends);
         }
         self.current.insert(ends, route.clone());
@@ -111,8 +114,16 @@ impl Sessions {
         let mut route = route
             .filter(|route| route.task.address.ip() == task.ip())?
             .clone();
-        route.task.address = task;
+        (route.task.address, route.is_branch) = (task, true);
         ends.service.set_port(task.port());
+        let taken = self.find(|period| period.routes.get(&ends));
+        if taken.is_some_and(|other| other.task.task != route.task.task) {
+            return None;
+        }
+        if route.source != ends.client {
+            // No other client may get this source for as long as the new session lasts.
+            self.current.requests.insert(request, asked?);
+        }
         self.current.remove(&ends);
         self.previous.remove(&ends);
         self.current.insert(ends, route);
@@ -140,6 +151,7 @@ impl Sessions {
             source,
             node: task.node.clone(),
             task: end,
+            is_branch: false,
         })
     }
 
@@ -187,9 +199,12 @@ impl Period {
     }
 }
 
-fn is_ready(index: &Index, end: &End) -> bool {
+fn is_usable(index: &Index, route: &Route) -> bool {
+    let end = &route.task;
     match index.holder(*end.address.ip()) {
-        Some((_, Holder::Task(service, task))) => task.id == end.task && service.sends_to(task),
+        Some((_, Holder::Task(service, task))) => {
+            task.id == end.task && (route.is_branch || service.sends_to(task))
+        }
         _ => false,
     }
 }
@@ -294,6 +309,24 @@ mod tests {
             sessions.route(&index, other, now).unwrap().source.port(),
             41_502
         );
+    }
+
+    #[test]
+    fn a_transfer_from_another_socket_outlasts_a_drain_and_takes_over_no_session() {
+        let mut table = example::table("a");
+        let (index, now) = (Index::new(table.clone()), Instant::now());
+        let mut sessions = Sessions::default();
+        let first = sessions.route(&index, ends(CLIENT), now).unwrap();
+        let socket = |port| SocketAddrV4::new(*first.task.address.ip(), port);
+        let mut other = ends(CLIENT);
+        other.service.set_port(5000);
+        assert_eq!(sessions.route(&index, other, now).unwrap().task.task, "db2");
+        assert_eq!(sessions.answered(socket(5000), first.source, now), None);
+
+        let branch = sessions.answered(socket(4000), first.source, now).unwrap();
+        table.networks[0].services[0].tasks[0].state = TaskState::Draining;
+        let route = sessions.route(&Index::new(table), branch, now).unwrap();
+        assert_eq!(route.task.address, socket(4000));
     }
 
     #[test]

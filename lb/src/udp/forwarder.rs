@@ -111,11 +111,12 @@ impl Forwarder {
                 continue;
             }
             match self.watch(&published.socket, PUBLISHED | u64::from(id)) {
-                Ok(()) => drop(self.published.insert(id, published)),
-                Err(error) => {
+                // A table may have added the socket while a hand-over paused the others.
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                     let port = published.gate.port.listen();
                     tracing::error!(%port, %error, "cannot wait for datagrams before the next table");
                 }
+                _ => drop(self.published.insert(id, published)),
             }
         }
     }
