@@ -4,12 +4,15 @@
 //! calls. The thread starts with the first UDP port.
 //!
 //! ```text
-//! client ─▶ published socket ─▶ flow ─▶ the flow's connected socket ─▶ task port or container
+//! client ─▶ published socket ─▶ flow ─▶ the flow's socket ─▶ task port or container
 //!        ◀─ from the address that the client used ◀─ answers
 //! ```
 //!
 //! A *flow* consists of all datagrams between one client address and one address of the node. A new flow chooses an
 //! endpoint by the port's policy, and counts there like a connection. It ends after 60 s of silence.
+//!
+//! If a task answers from another socket, as TFTP does, the flow gets a *branch*: a new port of the node that stands
+//! for that socket, in both directions. A flow has only its latest branch.
 //!
 //! # Invariants
 //!
@@ -30,7 +33,7 @@
 //! | a task does not listen | ICMP says so. The endpoint is ejected for 2 s, and the flow's first datagram goes to another one. |
 //! | a host is lost | its flows are retired within half a second after its probes have failed |
 //! | too many flows | a new flow replaces those that were silent for longest, single datagrams first |
-//! | the balancer is replaced | the old process stops reading, and the new one gets the sockets of its flows before the first table. Flows through a tunnel, and all of version 0.3, are retired instead. |
+//! | the balancer is replaced | the old process stops reading, and the new one gets the sockets of its flows before the first table. Flows with a branch, and all of version 0.3, are retired instead. |
 //! | the new process fails | the old one reads again after 3 s, without the flows |
 //! | the balancer crashes | datagrams wait in the socket, which the daemon holds; answers under way are lost |
 //! | the task ports are closed for UDP | datagrams for other hosts are lost. The relay carries only those of private endpoints, and no probe notices it. With several nodes, publishing the first UDP port prints a warning. |

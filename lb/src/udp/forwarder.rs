@@ -47,6 +47,9 @@ const MAX_KEPT: usize = 2048;
 /// Marks the tokens of published sockets. The other tokens are ids of flows.
 const PUBLISHED: u64 = 1 << 63;
 
+/// Added to the id of a flow, the token of its branch.
+const BRANCH: u64 = 1 << 62;
+
 /// How long the published sockets are left to a successor that has taken the flows. It normally needs milliseconds.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
@@ -74,6 +77,13 @@ struct Client {
 struct Flow {
     client: Client,
     socket: UdpSocket,
+    /// Where the socket sends to. `None` until the relay of a new process has a tunnel to a private endpoint.
+    target: Option<SocketAddr>,
+    /// Another socket of the task, and the socket that stands for it towards the client.
+    branch: Option<(SocketAddr, UdpSocket)>,
+    /// Whether the client has sent a datagram since the branch was opened. A task that has answered a repeated request
+    /// twice must not replace the branch that the client uses.
+    may_branch: bool,
     lease: Lease,
     /// The flow's only datagram so far, and the endpoints that refused it. If this endpoint refuses as well, the
     /// datagram was not delivered, so it can go to another one.
@@ -134,9 +144,7 @@ impl Forwarder {
             // It fails after the first call.
             let _ = epoll::delete(&self.epoll, &published.socket);
         }
-        // The tunnel to a private endpoint ends with this process.
-        let is_direct = |flow: &Flow| !flow.lease.endpoint().is_private;
-        let flows = self.flows.take(limit, is_direct);
+        let flows = self.flows.take(limit, |flow| flow.branch.is_none());
         let label = |flow: Flow| {
             // Closing is not enough, because the successor gets a duplicate.
             epoll::delete(&self.epoll, &flow.socket).ok()?;
@@ -156,20 +164,25 @@ impl Forwarder {
         let all = self.published.values();
         let mut all = all.filter(|one| one.gate.port.listen().port == label.published.port());
         let published = Arc::clone(all.find(|one| address_of(one) == Some(label.published))?);
-        let (port, cohort, round) = (&published.gate.port, 0, 0);
-        let visitor = Visitor { cohort, round };
-        let lease = port.choose_by(Affinity { endpoint, visitor })?;
-        let key = (published.id, ends);
-        let flow = Flow {
-            client: Client { published, ends },
-            socket: socket.into(),
-            lease,
-            first: None,
-            _permit: self.shared.room.take()?,
+        let visitor = Visitor {
+            cohort: 0,
+            round: 0,
         };
-        self.watch(&flow.socket, self.flows.next_id()).ok()?;
-        flow.lease.count_connected();
-        self.flows.insert(key, flow, now);
+        let lease = published
+            .gate
+            .port
+            .choose_by(Affinity { endpoint, visitor })?;
+        let (key, permit) = ((published.id, ends), self.shared.room.take()?);
+        self.watch(&socket, self.flows.next_id()).ok()?;
+        let (client, target) = (
+            Client { published, ends },
+            self.shared.datagrams_for(lease.endpoint()),
+        );
+        self.flows.insert(
+            key,
+            Flow::new(client, socket.into(), target, lease, permit),
+            now,
+        );
         Some(())
     }
 
@@ -185,12 +198,14 @@ impl Forwarder {
             return;
         };
         let (now, mut buffer) = (Instant::now(), std::mem::take(&mut self.buffer));
-        for token in events.iter().map(|event| event.data.u64()) {
+        for event in events.iter().copied() {
+            let (token, flags) = (event.data.u64(), event.flags);
             match token {
                 // The read resets the counter, and cannot fail while the counter is set.
                 BELL => _ = rustix::io::read(&self.bell, &mut [0; 8]),
                 PUBLISHED.. => self.pass_requests(token as u32, &mut buffer, now),
-                flow => self.pass_answers(flow, &mut buffer, now),
+                BRANCH.. => _ = self.pass_branch(token - BRANCH, &mut buffer, now),
+                flow => self.pass_answers(flow, flags, &mut buffer, now),
             }
         }
         self.buffer = buffer;
@@ -245,9 +260,11 @@ impl Forwarder {
             self.flows.retire(id);
             return false;
         }
+        let tunnel = || self.shared.datagrams_for(flow.lease.endpoint());
+        (flow.target, flow.may_branch) = (flow.target.or_else(tunnel), true);
         match flow.send(datagram) {
             // The refusal is that of an earlier datagram. This one was not sent.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            Err(error) if flow.is_refused(&error) => {
                 self.refused(id, now);
                 self.continue_flow(client, datagram, now)
             }
@@ -276,7 +293,8 @@ impl Forwarder {
         let Some(permit) = room.take() else {
             return port.count_refused();
         };
-        let socket = match self.connect(&lease) {
+        let target = self.shared.datagrams_for(lease.endpoint());
+        let socket = match self.open_socket(target) {
             Ok(socket) => socket,
             Err(error) => {
                 tracing::debug!(port = %port.listen(), %error, "cannot open a flow");
@@ -287,14 +305,8 @@ impl Forwarder {
                 return port.count_unserved();
             }
         };
-        lease.count_connected();
-        let flow = Flow {
-            client,
-            socket,
-            lease,
-            first: (datagram.len() <= MAX_KEPT).then(|| (datagram.to_vec(), refused)),
-            _permit: permit,
-        };
+        let mut flow = Flow::new(client, socket, target, lease, permit);
+        flow.first = (datagram.len() <= MAX_KEPT).then(|| (datagram.to_vec(), refused));
         // A refusal comes later, as an error of the socket.
         let _ = flow.send(datagram);
         let key = (flow.client.published.id, flow.client.ends);
@@ -306,27 +318,41 @@ impl Forwarder {
     }
 
     /// Opens the socket of the next flow.
-    fn connect(&self, lease: &Lease) -> io::Result<UdpSocket> {
-        let address = self.shared.datagrams_for(lease.endpoint());
-        let socket = socket::connect(address.ok_or(io::ErrorKind::HostUnreachable)?)?;
+    fn open_socket(&self, target: Option<SocketAddr>) -> io::Result<UdpSocket> {
+        let socket = socket::for_flow(target.ok_or(io::ErrorKind::HostUnreachable)?)?;
         self.watch(&socket, self.flows.next_id())?;
         Ok(socket)
     }
 
-    fn pass_answers(&mut self, id: FlowId, buffer: &mut [u8], now: Instant) {
+    fn pass_answers(&mut self, id: FlowId, events: EventFlags, buffer: &mut [u8], now: Instant) {
         let Some(flow) = self.flows.touch(id, now) else {
             return;
         };
         for _ in 0..BATCH {
-            match flow.socket.recv(buffer) {
-                Ok(length) => flow.answer(&buffer[..length]),
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    return self.refused(id, now);
+            match flow.socket.recv_from(buffer) {
+                Ok((length, from)) if Some(from) == flow.target => flow.answer(&buffer[..length]),
+                Ok((length, from)) => {
+                    flow.answer_by_branch(&self.epoll, id, from, &buffer[..length]);
                 }
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock
+                        && !events.contains(EventFlags::ERR) =>
+                {
+                    return;
+                }
+                Err(error) if flow.is_refused(&error) => return self.refused(id, now),
                 // Other ICMP errors are transient, and the probes notice a lost host.
                 Err(_) => return,
             }
         }
+    }
+
+    /// Passes a client's datagram to the socket of the task that has answered it.
+    fn pass_branch(&mut self, id: FlowId, buffer: &mut [u8], now: Instant) -> Option<usize> {
+        let flow = self.flows.touch(id, now)?;
+        let (task, branch) = flow.branch.as_ref()?;
+        let length = branch.recv(buffer).ok()?;
+        flow.socket.send_to(&buffer[..length], task).ok()
     }
 
     /// Ends a flow whose endpoint does not listen, and gives its only datagram to another endpoint.
@@ -375,13 +401,68 @@ impl Forwarder {
 }
 
 fn address_of(published: &Listening) -> Option<SocketAddr> {
-    let address = rustix::net::getsockname(&published.socket).ok()?;
-    address.try_into().ok()
+    rustix::net::getsockname(&published.socket)
+        .ok()?
+        .try_into()
+        .ok()
 }
 
 impl Flow {
+    fn new(
+        client: Client,
+        socket: UdpSocket,
+        target: Option<SocketAddr>,
+        lease: Lease,
+        permit: Permit,
+    ) -> Self {
+        lease.count_connected();
+        Self {
+            client,
+            socket,
+            target,
+            branch: None,
+            may_branch: true,
+            lease,
+            first: None,
+            _permit: permit,
+        }
+    }
+
+    /// Takes the socket's oldest error. Returns whether it says that the endpoint does not listen.
+    fn is_refused(&self, error: &io::Error) -> bool {
+        let destination = socket::take_error(&self.socket);
+        error.kind() == io::ErrorKind::ConnectionRefused && destination == self.target
+    }
+
+    /// Passes on an answer from another socket of the task. Drops the datagrams of strangers.
+    fn answer_by_branch(
+        &mut self,
+        epoll: &OwnedFd,
+        id: FlowId,
+        from: SocketAddr,
+        datagram: &[u8],
+    ) -> Option<usize> {
+        let endpoint = self.lease.endpoint();
+        if self.branch.as_ref().is_none_or(|(task, _)| *task != from) {
+            if !self.may_branch || endpoint.is_private || from.ip() != endpoint.address.ip() {
+                return None;
+            }
+            let branch = socket::connect(self.client.ends).ok()?;
+            epoll::add(
+                epoll,
+                &branch,
+                EventData::new_u64(BRANCH + id),
+                EventFlags::IN,
+            )
+            .ok()?;
+            (self.branch, self.may_branch, self.first) = (Some((from, branch)), false, None);
+        }
+        self.branch.as_ref()?.1.send(datagram).ok()
+    }
+
     fn send(&self, datagram: &[u8]) -> io::Result<()> {
-        let sent = self.socket.send(datagram)?;
+        let target = self.target.ok_or(io::ErrorKind::HostUnreachable)?;
+        let sent = self.socket.send_to(datagram, target)?;
         self.lease.count_moved(Moved {
             to_endpoint: sent as u64,
             to_client: 0,

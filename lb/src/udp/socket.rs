@@ -16,6 +16,7 @@ use nix::{
         setsockopt, sockopt,
     },
 };
+use rustix::net::{RecvFlags, recvfrom};
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
@@ -56,10 +57,28 @@ pub(crate) fn report_local_address(socket: &OwnedFd, address: SocketAddr) -> io:
     }
 }
 
-/// Opens the socket of a flow. It is connected, so it receives only the endpoint's datagrams, and its ICMP errors.
-pub(super) fn connect(endpoint: SocketAddr) -> io::Result<UdpSocket> {
+/// Opens the socket of a flow. It is not connected, because a task may answer from any port. It must therefore ask for
+/// ICMP errors, and stays ready until [`take_error`] has removed them.
+pub(super) fn for_flow(endpoint: SocketAddr) -> io::Result<UdpSocket> {
     let socket = open(endpoint)?;
-    socket.connect(&endpoint.into())?;
+    match endpoint {
+        SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4RecvErr, &true)?,
+        SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvErr, &true)?,
+    }
+    Ok(socket.into())
+}
+
+/// Removes the oldest error of a flow's socket, and returns the destination of the datagram that has caused it.
+pub(super) fn take_error(socket: &UdpSocket) -> Option<SocketAddr> {
+    let (.., destination) = recvfrom(socket, &mut [0_u8; 1], RecvFlags::ERRQUEUE).ok()?;
+    destination?.try_into().ok()
+}
+
+/// Connects a free port of the address that a client has used to that client.
+pub(super) fn connect(ends: Ends) -> io::Result<UdpSocket> {
+    let socket = open(ends.client)?;
+    socket.bind(&SocketAddr::new(ends.local, 0).into())?;
+    socket.connect(&ends.client.into())?;
     Ok(socket.into())
 }
 

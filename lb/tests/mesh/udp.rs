@@ -273,6 +273,33 @@ async fn flows_keep_their_endpoints_and_source_ports_in_a_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn another_socket_of_the_task_talks_with_the_client() {
+    let mut mesh = Mesh::start_with(in_a_hurry).await;
+    let (port, server, client) = (own_port(), bound().await, bound().await);
+    let stranger = UdpSocket::bind((other_ip(), 0)).await.unwrap();
+    mesh.set(&[udp(port, &[&ready("a", server.local_addr().unwrap())])])
+        .await;
+    for _ in 0..2 {
+        client.send_to(b"get", (own_ip(), port)).await.unwrap();
+        let (_, flow) = soon("the request", receive(&server)).await;
+        stranger.send_to(b"forged", flow).await.unwrap();
+        let transfer = bound().await;
+        transfer.connect(flow).await.unwrap();
+        transfer.send(b"data").await.unwrap();
+        let (data, from) = soon("the data", receive(&client)).await;
+        assert_eq!((&*data, from.ip()), ("data", own_ip()));
+        client.send_to(b"ack", from).await.unwrap();
+        assert_eq!(soon("the reply", receive(&transfer)).await.0, "ack");
+        // Its closed socket says nothing about the endpoint.
+        drop(transfer);
+        client.send_to(b"ack", from).await.unwrap();
+        assert_eq!(mesh.condition(port, "a").await, EndpointCondition::Ready);
+    }
+    assert_eq!(mesh.listener(port).await.accepted, 1);
+    mesh.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_taken_port_is_reported_and_a_removed_one_is_free_at_once() {
     let mut mesh = Mesh::start_with(in_a_hurry).await;
     let (port, a) = (own_port(), Echo::start("a").await);
