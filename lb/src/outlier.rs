@@ -30,6 +30,7 @@
 //! | endpoints leave or are ejected | avoided ones return until the limit holds; slow ones first |
 //! | more endpoints are bad than may be avoided | the others keep their share, so verdicts of the cluster still see them |
 //! | no client comes that could be a probe | the avoidance ends after five minutes |
+//! | preferred endpoints fail, such as all of a zone | weights and preferences are suspended |
 //! | the balancer is replaced | the new one finds the outlier again |
 
 mod evidence;
@@ -56,6 +57,9 @@ const PAUSES: [Duration; 3] = [
 const PROBES: u8 = 3;
 /// An endpoint that is avoided again within this time continues with its longer pauses.
 const RELAPSE: Duration = Duration::from_secs(60);
+/// Preferences stay suspended for this long after a preferred endpoint has done badly. A whole zone may fail, which is
+/// more than may be avoided.
+const EVEN_FOR: Duration = Duration::from_secs(30);
 /// A verdict ends after this time without new evidence.
 const LIFETIME: Duration = Duration::from_secs(300);
 /// A shorter silence may be a pause of a healthy program, and is not reported.
@@ -74,6 +78,8 @@ pub(crate) struct Detector {
     avoided: Vec<EndpointKey>,
     /// The order that the rotation has.
     order: Order,
+    /// Until when weights and preferences are ignored.
+    even_until: Duration,
     /// When [`Detector::apply`] has something to do.
     due_at: Option<Duration>,
 }
@@ -132,7 +138,7 @@ impl Detector {
     /// Sets the endpoints that are compared, each with its version. The only one of a version has no peers.
     pub(crate) fn update(&mut self, listed: &[(EndpointKey, u64)], now: Duration) {
         let mut before = std::mem::take(&mut self.members);
-        let (mut groups, mut sizes) = (BTreeMap::new(), BTreeMap::<u64, usize>::new());
+        let (mut groups, mut sizes) = (BTreeMap::<u64, Totals>::new(), BTreeMap::<u64, u64>::new());
         for (_, version) in listed {
             *sizes.entry(*version).or_default() += 1;
         }
@@ -145,7 +151,7 @@ impl Detector {
             });
             self.members.insert(key, member);
             let totals = || self.groups.remove(&version).unwrap_or_default();
-            groups.entry(version).or_insert_with(totals);
+            groups.entry(version).or_insert_with(totals).endpoints = sizes[&version];
         }
         self.groups = groups;
         self.due_at = Some(Duration::ZERO);
@@ -239,11 +245,15 @@ impl Detector {
                 one.expires_at(),
             ]
         });
-        self.due_at = deadlines.filter(|at| now < *at).min();
+        self.due_at = deadlines
+            .chain([self.even_until])
+            .filter(|at| now < *at)
+            .min();
         let usable = rotation.usable().filter_map(|key| self.members.get(&key));
         let compared = usable.filter(|member| member.avoidance.is_none());
         let order = compared.map(|member| member.evidence.order()).max();
-        self.order = order.unwrap_or_default();
+        let held = (now < self.even_until).then_some(Order::Even);
+        self.order = order.max(held).unwrap_or_default();
         rotation.avoid(&paused, self.order);
     }
 
@@ -292,6 +302,11 @@ impl Detector {
                 reviewed: verdict.peers(group, &member.totals),
             });
             self.avoided.push(request.endpoint);
+        }
+        if (needed == Order::Even && order < needed)
+            || (verdict.is_some() && self.order == Order::Even)
+        {
+            self.even_until = now + EVEN_FOR;
         }
         if verdict.is_some() || needed > self.order {
             self.due_at = Some(now);

@@ -57,7 +57,7 @@ pub(crate) enum Order {
     InTurn,
     /// Each round has a random order. The shares stay exact.
     Shuffled,
-    /// Each turn is drawn at random, regardless of weights and of local endpoints.
+    /// Like `Shuffled`, but regardless of weights and of local endpoints.
     Even,
 }
 
@@ -261,7 +261,7 @@ impl Rotation {
     }
 
     fn take_turn(&mut self, eligible: impl Fn(&Member) -> bool) -> Option<EndpointKey> {
-        if self.order == Order::Even {
+        if self.order == Order::Even && self.has_unequal_weights() {
             let index = self.draw(eligible)?;
             return Some(self.members[index].key);
         }
@@ -281,12 +281,17 @@ impl Rotation {
                 richest = Some(index);
             }
         }
-        let drawn = (self.order == Order::Shuffled)
+        let drawn = (self.order != Order::InTurn)
             .then(|| self.draw(|member| member.credit > 0 && eligible(member)));
         let index = drawn.flatten().or(richest)?;
         self.members[index].credit -= earned;
         self.next = (index + 1) % len;
         Some(self.members[index].key)
+    }
+
+    fn has_unequal_weights(&self) -> bool {
+        let mut pairs = self.members.windows(2);
+        pairs.any(|pair| pair[0].weight != pair[1].weight)
     }
 
     /// The index of a random member.

@@ -29,10 +29,12 @@ const FIRST_BOUND: Duration = Duration::from_millis(25);
 const BOUNDS: usize = 12;
 /// A test ends if fewer than one in so many requests are bad.
 const RAREST: u64 = 5;
-/// The requests after which a test ends if the peers do as badly, or suspects the endpoint if they have had too few.
+/// The requests after which a test ends if the peers do as badly, or finds that the endpoint is favoured.
 const ENOUGH: u64 = 8;
 /// The peers of an outlier are reviewed after as many requests as the outlier needed for so many bad ones.
 const REVIEW: u64 = 12;
+/// After so many requests without a good answer, a port counts as one that never answers.
+const HOPELESS: u64 = 500;
 /// No test counts more requests, so that old ones do not outweigh the present.
 const LONGEST: u64 = 10_000;
 
@@ -62,6 +64,8 @@ pub(super) struct Verdict {
 /// The requests of an endpoint or a version so far.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
+    /// The number of endpoints, if these are the totals of a version.
+    pub(super) endpoints: u64,
     sent: u64,
     ended: u64,
     failed: u64,
@@ -213,18 +217,18 @@ impl Evidence {
         now: Duration,
     ) -> Option<Verdict> {
         let test = self.silence.as_mut()?;
-        let totals = test.measure.of_peers(group, own);
+        let mut totals = test.measure.of_peers(group, own);
         let mut peers = totals.since(test.peers);
         let (measure, sample) = (test.measure, test.sample());
         // Old requests of the peers must not delay the shuffle, or it would come too late to clear the endpoint.
         let is_suspect = sample.surprise(peers) >= SUSPICIOUS;
-        peers.bad += open;
+        (peers.bad, totals.bad) = (peers.bad + open, totals.bad + open);
         if sample.surprise(peers) >= CONVINCING_SILENCE {
             self.silence = None;
             return Some(Verdict { measure, sample });
         }
         let is_long = now >= test.opened_at + SHORTEST_SLOWNESS;
-        if is_long && lacks_peers(sample, peers, totals) {
+        if is_long && is_favoured(sample, peers, totals, group.endpoints) {
             test.order = Order::Even;
         } else if is_suspect {
             test.order = test.order.max(Order::Shuffled);
@@ -273,7 +277,7 @@ impl Evidence {
                 test.count_bad(request);
             }
             let peers = peers(test.measure);
-            verdict = verdict.or(advance(slot, peers, now));
+            verdict = verdict.or(advance(slot, peers, group.endpoints, now));
         }
         verdict
     }
@@ -313,16 +317,22 @@ impl Test {
 }
 
 /// Takes a test of failures or slowness to its next stage, or ends it.
-fn advance(slot: &mut Option<Test>, totals: Sample, now: Duration) -> Option<Verdict> {
+fn advance(
+    slot: &mut Option<Test>,
+    totals: Sample,
+    endpoints: u64,
+    now: Duration,
+) -> Option<Verdict> {
     let test = slot.as_mut()?;
     let (measure, sample, peers) = (test.measure, test.sample(), totals.since(test.peers));
     let surprise = sample.surprise(peers);
     let is_long = measure == Measure::Failed || now >= test.opened_at + SHORTEST_SLOWNESS;
     if test.order == Order::InTurn {
-        let is_alone = measure == Measure::Failed && lacks_peers(sample, peers, totals);
-        if is_alone || surprise >= SUSPICIOUS {
+        let needs_even_turns =
+            measure == Measure::Failed && is_favoured(sample, peers, totals, endpoints);
+        if needs_even_turns || surprise >= SUSPICIOUS {
             *test = Test::new(measure, totals, now);
-            test.order = if is_alone {
+            test.order = if needs_even_turns {
                 Order::Even
             } else {
                 Order::Shuffled
@@ -341,14 +351,13 @@ fn advance(slot: &mut Option<Test>, totals: Sample, now: Duration) -> Option<Ver
     None
 }
 
-/// Whether an endpoint does badly, while weights or a preference leave its peers too few requests for a comparison.
-/// `totals` shows whether the peers usually do better: on some ports, no endpoint ever answers.
-fn lacks_peers(own: Sample, peers: Sample, totals: Sample) -> bool {
-    totals.bad * 2 <= totals.all
-        && own.bad >= ENOUGH
-        && own.bad * 2 >= own.all
-        && peers.all * 4 < own.all
-        && peers.bad == 0
+/// Whether an endpoint does badly while weights or a preference give it far more than an even share. Its peers then have
+/// too few requests for a comparison, or those with many fail as well. `totals` shows whether any peer ever answers: on some
+/// ports none does.
+fn is_favoured(own: Sample, peers: Sample, totals: Sample, endpoints: u64) -> bool {
+    let is_bad = own.all >= ENOUGH && own.bad * 2 >= own.all;
+    let may_answer = totals.bad < totals.all || totals.all < HOPELESS;
+    is_bad && may_answer && own.all * endpoints.saturating_sub(1) * 2 >= peers.all * 3
 }
 
 fn bound(index: usize) -> Duration {

@@ -355,3 +355,26 @@ fn the_only_server_that_works_is_not_slow_compared_with_those_that_fail_at_once(
     let calls = Random(1).pages(20.0, 60.0);
     assert!(cluster.play(&calls).count(0, 0) >= calls.len() / 3);
 }
+
+#[test]
+fn if_all_preferred_servers_are_bad_no_more_is_lost_than_without_the_preference() {
+    for fault in [Fault::Failing(1.0), Fault::Silent] {
+        let cluster = Cluster {
+            servers: vec![(94, 0), (94, 0), (1, 0), (1, 0)],
+            fault: &|server, at| {
+                if server < 2 && at < 100.0 {
+                    fault
+                } else {
+                    Fault::None
+                }
+            },
+            ..Cluster::of(0)
+        };
+        let calls = Random(1).pages(30.0, 200.0);
+        let outcome = cluster.play(&calls);
+        // One of the two is avoided, so a third fails.
+        assert!(outcome.lost < 1_300, "{fault:?}: {}", outcome.lost);
+        let crossing = [2, 3].map(|server| outcome.count(server, calls.len() - 1_000));
+        assert!(crossing[0] + crossing[1] < 20, "{fault:?}: {crossing:?}");
+    }
+}
