@@ -211,11 +211,13 @@ fn published(range: PublishedRange<'_>) -> String {
         Some(IpAddr::V4(address)) => address.to_string(),
         Some(IpAddr::V6(address)) => format!("[{address}]"),
     };
+    let passthrough = port.options.is_passthrough().then_some(" passthrough");
+    let passthrough = passthrough.unwrap_or_default();
     let names = port
         .options
         .tls
         .as_ref()
-        .map(|tls| format!(" tls={}", tls.names.join(",")));
+        .map(|tls| format!(" tls={}{passthrough}", tls.names.join(",")));
     let route = port.options.route_text().replacen(',', " ", 1);
     let forward = port.options.forward.chosen();
     let forward = forward.map(|forward| format!(" forward={forward}"));
