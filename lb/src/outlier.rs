@@ -55,8 +55,12 @@ const PAUSES: [Duration; 3] = [
 ];
 /// Good probes in a row that end an avoidance. One would let in an endpoint that fails half of its requests.
 const PROBES: u8 = 3;
+/// A slow endpoint with an empty queue answers some requests in time.
+const SLOW_PROBES: u8 = 6;
 /// An endpoint that is avoided again within this time continues with its longer pauses.
 const RELAPSE: Duration = Duration::from_secs(60);
+/// A relapse into slowness must come sooner. A few heavy requests slow any endpoint down from time to time.
+const SLOW_RELAPSE: Duration = Duration::from_secs(3);
 /// Preferences stay suspended for this long after a preferred endpoint has done badly. A whole zone may fail, which is
 /// more than may be avoided.
 const EVEN_FOR: Duration = Duration::from_secs(30);
@@ -290,8 +294,16 @@ impl Detector {
         let needed = member.evidence.order();
         let verdict = verdict.filter(|verdict| member.avoidance.is_none() || !verdict.is_slow());
         if let Some(verdict) = verdict {
-            member.evidence = Evidence::default();
-            let is_relapse = member.returned_at.is_some_and(|at| now < at + RELAPSE);
+            // A slow endpoint is silent now and then. Its next answer ends that, and its other tests go on.
+            if verdict.measure != Measure::Unanswered {
+                member.evidence = Evidence::default();
+            }
+            let limit = if verdict.is_slow() {
+                SLOW_RELAPSE
+            } else {
+                RELAPSE
+            };
+            let is_relapse = member.returned_at.is_some_and(|at| now < at + limit);
             member.strikes = if is_relapse { member.strikes + 1 } else { 0 };
             member.avoidance = Some(Avoidance {
                 verdict,
@@ -410,7 +422,12 @@ impl Member {
             avoidance.passed = 0;
             avoidance.probe_at = request.sent_at + pause(self.strikes);
         }
-        if avoidance.passed >= PROBES {
+        let needed = if avoidance.is_slow() {
+            SLOW_PROBES
+        } else {
+            PROBES
+        };
+        if avoidance.passed >= needed {
             self.release(now);
         }
         true

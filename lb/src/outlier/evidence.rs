@@ -23,7 +23,7 @@ const CONVINCING_SILENCE: f64 = 12.0;
 /// A scheduler or a garbage collector may stop any program for this long.
 const SHORTEST_SILENCE: Duration = Duration::from_millis(100);
 /// A queue that chance has built is gone after this time.
-const SHORTEST_SLOWNESS: Duration = Duration::from_millis(500);
+const SHORTEST_SLOWNESS: Duration = Duration::from_millis(800);
 /// The first bound of latencies; each further one is twice as long. No request below the second bound is slow.
 const FIRST_BOUND: Duration = Duration::from_millis(25);
 const BOUNDS: usize = 12;
@@ -135,9 +135,21 @@ impl Measure {
         group.since(own)
     }
 
+    /// The lowest of the exceeded bounds that the peers usually keep, because a slow endpoint exceeds that one most often.
+    fn for_slow_request(exceeded: usize, group: &Totals, own: &Totals) -> Self {
+        let is_kept = |measure: &Self| {
+            let peers = measure.for_peers().of_peers(group, own);
+            peers.bad * 4 <= peers.all
+        };
+        let mut measures = (1..exceeded).map(Self::SlowerThan);
+        measures
+            .find(is_kept)
+            .unwrap_or(Self::SlowerThan(exceeded - 1))
+    }
+
     /// The time in which a probe must be answered.
     pub(super) fn probe_limit(self) -> Duration {
-        match self.for_peers() {
+        match self {
             Self::SlowerThan(index) => bound(index),
             Self::Failed | Self::Unanswered => bound(BOUNDS),
         }
@@ -253,7 +265,8 @@ impl Evidence {
         let exceeded = exceeded(now.saturating_sub(request.sent_at));
         let has_failed = matches!(reply, Reply::Failed | Reply::Broken);
         let is_new = reply != Reply::Broken;
-        let slow = (is_new && exceeded > 1).then(|| Measure::SlowerThan(exceeded - 1));
+        let slow =
+            (is_new && exceeded > 1).then(|| Measure::for_slow_request(exceeded, group, own));
         let tests = [
             (&mut self.failures, has_failed.then_some(Measure::Failed)),
             (&mut self.slowness, slow),
