@@ -52,11 +52,11 @@ pub struct AvoidedTask {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutlierReason {
-    /// Its answers take much longer.
+    /// The task answers much more slowly than its peers.
     Slow,
-    /// It has stopped answering.
+    /// The task has stopped answering.
     Silent,
-    /// Its requests get 5xx or end without an answer.
+    /// Requests to the task get 5xx or end without an answer.
     Failing,
 }
 

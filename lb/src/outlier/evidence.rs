@@ -107,7 +107,7 @@ impl Sample {
         self.bad > 0 && self.bad * peers.all >= 2 * peers.bad * self.all
     }
 
-    /// The log-likelihood ratio of its own share of bad requests against the share of all endpoints.
+    /// The log-likelihood ratio of this sample's share of bad requests against the share of all endpoints.
     #[expect(clippy::cast_precision_loss, reason = "the counts are far below 2^53")]
     fn surprise(self, peers: Self) -> f64 {
         if !self.is_worse_than(peers) {

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutlierReason {
-    /// Its requests get 5xx or end without an answer.
+    /// Requests to the endpoint get 5xx or end without an answer.
     Failing,
-    /// Its answers take much longer.
+    /// The endpoint answers much more slowly than its peers.
     Slow,
-    /// It has stopped answering.
+    /// The endpoint has stopped answering.
     Silent,
 }
 

@@ -20,7 +20,7 @@ use crate::state::State;
 /// How the tasks of a service use a published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Usage {
-    /// Also if nothing is known: for UDP and routes, without a running task, and on nodes that do not probe.
+    /// This includes ports about which nothing is known: for UDP and routes, without a running task, and on nodes that do not probe.
     KeptOpen,
     Unopened,
     /// As after a restart of the program inside its container.

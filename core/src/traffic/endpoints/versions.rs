@@ -7,7 +7,7 @@ use crate::state::State;
 
 /// The label of each task: the earliest `spec_version` among the tasks like it. It stays when an update begins.
 ///
-/// During an update, each new task has a label of its own, so that none is avoided. A version that breaks only some of
+/// During an update, each new task has a unique label, so that none is avoided. A version that breaks only some of
 /// its tasks would otherwise hide that from the verdict.
 pub(super) fn labels<'a>(state: &'a State, service: &'a Service) -> BTreeMap<&'a TaskId, u64> {
     let is_on_trial = service.is_updating() || service.undecided_release().is_some();

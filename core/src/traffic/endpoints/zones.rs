@@ -4,7 +4,7 @@
 //! tasks allows, and spills the surplus to the zones that have tasks to spare. Every task thus gets an even share, and no
 //! such distribution crosses zones less often. Nodes without the label form one zone.
 //!
-//! No weight is zero, so the other zones take over as soon as a balancer has ejected the tasks of its own.
+//! No weight is zero, so the other zones take over as soon as a balancer has ejected the tasks of its zone.
 
 use std::collections::BTreeMap;
 
