@@ -501,7 +501,10 @@ impl Balancer {
 
     fn avoided(&self) -> Vec<(String, OutlierReason)> {
         let published = self.ports().flat_map(Port::avoided);
-        published.chain(self.chooser.avoided()).collect()
+        let in_networks = self.chooser.outliers().into_iter();
+        published
+            .chain(in_networks.map(|outlier| (outlier.id, outlier.reason)))
+            .collect()
     }
 
     fn removed_in_use(&mut self) -> Vec<RemovedEndpoint> {
@@ -527,6 +530,7 @@ impl Balancer {
                 .flat_map(Published::status)
                 .collect(),
             removed,
+            network_outliers: self.chooser.outliers(),
             extension: None,
             kernel_path: None,
         }

@@ -22,7 +22,7 @@ use crate::{
     probe::Probing,
     select::EndpointKey,
     shared::Shared,
-    status::{OutlierReason, RemovedEndpoint},
+    status::{NetworkOutlier, RemovedEndpoint},
     table::{ListenAddress, Listener},
 };
 
@@ -171,12 +171,24 @@ impl Chooser {
         }
     }
 
-    pub(crate) fn avoided(&self) -> Vec<(String, OutlierReason)> {
-        let ports = self.0.ports.load();
-        ports
-            .values()
-            .flat_map(|known| known.port.avoided())
-            .collect()
+    /// Each avoided endpoint once, although its service has an entry for each port and network.
+    pub(crate) fn outliers(&self) -> Vec<NetworkOutlier> {
+        let mut found = Vec::new();
+        for (listen, known) in self.0.ports.load().iter() {
+            let avoided = known.port.avoided().into_iter();
+            found.extend(avoided.map(|(id, reason)| {
+                let service = known.listener.service.clone();
+                let outlier = NetworkOutlier {
+                    service,
+                    id,
+                    reason,
+                };
+                (*listen, outlier)
+            }));
+        }
+        found.sort_by_cached_key(|(listen, one)| (one.service.clone(), one.id.clone(), *listen));
+        found.dedup_by(|(_, later), (_, first)| later.id == first.id);
+        found.into_iter().map(|(_, outlier)| outlier).collect()
     }
 
     /// Endpoints that are draining, or have left the table but still have connections.

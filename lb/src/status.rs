@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::kernel_path::{
     Forwarding, KernelEndpoint, KernelListener, KernelNetwork, KernelPathStatus, KernelTotals, Path,
 };
-pub use self::outlier::OutlierReason;
+pub use self::outlier::{NetworkOutlier, OutlierReason};
 pub use self::request::{EndpointRequests, RecentRequest, RequestQuery, Served};
 pub use self::route::{RequestCounts, RouteStatus};
 use crate::{
@@ -94,6 +94,9 @@ pub struct Status {
     pub listeners: Vec<ListenerStatus>,
     /// Endpoints that are no longer in the table but still have connections.
     pub removed: Vec<RemovedEndpoint>,
+    /// The avoided endpoints of the extension's services, sorted by service and label.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub network_outliers: Vec<NetworkOutlier>,
     /// What the process's extension reports; `None` if there is no extension.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extension: Option<serde_json::Value>,

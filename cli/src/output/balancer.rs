@@ -8,8 +8,8 @@ use std::time::Duration;
 use swarmlet_core::model::{TaskId, Timestamp};
 use swarmlet_lb::settings::{Format, InForce};
 use swarmlet_lb::status::{
-    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, RemovedEndpoint, Status,
-    Traffic,
+    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, NetworkOutlier,
+    RemovedEndpoint, Status, Traffic,
 };
 
 use super::{ago, columns};
@@ -34,7 +34,7 @@ const HEADERS: [&str; 11] = [
 ];
 
 /// One line for each process, the listening one first; then the settings of the listening
-/// process; then one line for each of its ports and endpoints; then the kernel path.
+/// process; then one line for each of its ports and endpoints; then what containers avoid, and the kernel path.
 pub(crate) fn balancers(generations: &[Status], now: Timestamp) -> String {
     let mut text: String = generations.iter().map(|one| process(one, now)).collect();
     let Some(current) = generations.first() else {
@@ -65,8 +65,24 @@ pub(crate) fn balancers(generations: &[Status], now: Timestamp) -> String {
         text.push('\n');
         text.push_str(&columns(&HEADERS, &rows));
     }
+    text.push_str(&network_outliers(&current.network_outliers));
     text.extend(current.kernel_path.iter().map(kernel_path::section));
     text
+}
+
+fn network_outliers(outliers: &[NetworkOutlier]) -> String {
+    if outliers.is_empty() {
+        return String::new();
+    }
+    let rows = Vec::from_iter(outliers.iter().map(|outlier| {
+        vec![
+            outlier.service.clone(),
+            name(&outlier.id),
+            outlier.reason.to_string(),
+        ]
+    }));
+    let table = columns(&["SERVICE", "ENDPOINT", "REASON"], &rows);
+    format!("\nAvoided between containers:\n{table}")
 }
 
 fn process(status: &Status, now: Timestamp) -> String {
@@ -409,6 +425,11 @@ mod tests {
                 listener(81, Some("another program listens there"), vec![]),
             ],
             removed: vec![removed(80), removed(99)],
+            network_outliers: vec![NetworkOutlier {
+                service: "db".to_owned(),
+                id: "c".to_owned(),
+                reason: swarmlet_lb::status::OutlierReason::Silent,
+            }],
             extension: None,
             kernel_path: None,
         };
@@ -436,6 +457,10 @@ PORT           SERVICE   ENDPOINT       ADDRESS          STATE                  
                          gone           10.0.0.9:20000   removed                                                        1
 127.0.0.1:81   ng                                        not bound: another program listens there, 7 refused, 1 shed    2        1000    123kB   7.8MB   2        -/-
 99                       gone           10.0.0.9:20000   removed                                                        1
+
+Avoided between containers:
+SERVICE   ENDPOINT   REASON
+db        c          does not answer
 ";
         assert_eq!(found, expected, "{found}");
     }

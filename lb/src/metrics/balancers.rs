@@ -14,7 +14,8 @@ use prometheus_client::{
 
 use super::{Labels, Page, signed};
 use crate::status::{
-    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, RequestCounts, Status, Traffic,
+    ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, NetworkOutlier, RequestCounts,
+    Status, Traffic,
 };
 use crate::table::Protocol;
 
@@ -87,6 +88,25 @@ impl Page {
         self.ports(&current.listeners);
         self.routes(&current.listeners);
         self.endpoints(&current.listeners);
+        self.network_outliers(&current.network_outliers);
+    }
+
+    /// The page has no authentication, so it names no port or address inside a network.
+    fn network_outliers(&mut self, outliers: &[NetworkOutlier]) {
+        let series = outliers.iter().take(MAX_ENDPOINTS).map(|outlier| {
+            let labels = [
+                ("service", outlier.service.as_str()),
+                ("task", outlier.id.as_str()),
+                ("reason", outlier.reason.label()),
+            ];
+            let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            (labels.to_vec(), 1)
+        });
+        self.gauges(
+            "lb_network_endpoint_avoided",
+            "Endpoints that connections between containers avoid because they do worse than their peers",
+            series,
+        );
     }
 
     fn ports(&mut self, listeners: &[ListenerStatus]) {
@@ -389,6 +409,11 @@ mod tests {
                 route: None,
             }],
             removed: Vec::new(),
+            network_outliers: vec![NetworkOutlier {
+                service: "db".to_owned(),
+                id: "task9".to_owned(),
+                reason: crate::status::OutlierReason::Silent,
+            }],
             extension: None,
             kernel_path: None,
         }
@@ -460,6 +485,10 @@ mod tests {
         check(
             &page,
             &format!("swarmlet_lb_endpoint_avoided{{{task},reason=\"slow\"}} 1"),
+        );
+        check(
+            &page,
+            "swarmlet_lb_network_endpoint_avoided{service=\"db\",task=\"task9\",reason=\"silent\"} 1",
         );
         check(&page, &format!("swarmlet_lb_refused_total{{{port}}} 4"));
         check(&page, &format!("swarmlet_lb_shed_total{{{port}}} 1"));

@@ -16,6 +16,17 @@ pub enum OutlierReason {
     Silent,
 }
 
+/// An endpoint that connections between containers avoid.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkOutlier {
+    /// The service's label from the table.
+    pub service: String,
+    /// The endpoint's label from the table.
+    pub id: String,
+    /// If the endpoint is avoided on several ports, the reason on the lowest one.
+    pub reason: OutlierReason,
+}
+
 impl OutlierReason {
     /// The word in JSON and in metrics.
     #[must_use]

@@ -4,6 +4,8 @@
 //! such a range. The kernel hands no connections over here: the relay inherits a socket that listens
 //! on the service's address.
 
+mod outliers;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
