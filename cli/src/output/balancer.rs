@@ -2,6 +2,7 @@
 
 mod json;
 mod kernel_path;
+mod ranges;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use swarmlet_lb::status::{
 
 use super::{ago, columns};
 use crate::values::shown_duration;
+use ranges::PortGroup;
 
 pub(crate) use json::balancers_json;
 #[cfg(target_os = "linux")]
@@ -42,13 +44,17 @@ pub(crate) fn balancers(generations: &[Status], now: Timestamp) -> String {
     };
     text.push_str(&settings(current));
     let mut rows = Vec::new();
-    for port in current
-        .listeners
-        .chunk_by(|one, other| one.listen == other.listen)
-    {
+    for group in ranges::group(current) {
+        let port = match group {
+            PortGroup::Port(listeners) => listeners,
+            PortGroup::Range { ports, sum } => {
+                rows.extend(listener_rows(&sum, Some(ports), now));
+                continue;
+            }
+        };
         rows.extend(
             port.iter()
-                .flat_map(|listener| listener_rows(listener, now)),
+                .flat_map(|listener| listener_rows(listener, None, now)),
         );
         let removed = current
             .removed
@@ -156,7 +162,12 @@ fn settings(status: &Status) -> String {
     )
 }
 
-fn listener_rows(listener: &ListenerStatus, now: Timestamp) -> Vec<Vec<String>> {
+/// In a `range`, each port of an endpoint has another number, so its address is shown without one.
+fn listener_rows(
+    listener: &ListenerStatus,
+    range: Option<String>,
+    now: Timestamp,
+) -> Vec<Vec<String>> {
     let route = listener.route.as_ref();
     let mut state = match &listener.error {
         Some(reason) => format!("not bound: {reason}"),
@@ -184,9 +195,10 @@ fn listener_rows(listener: &ListenerStatus, now: Timestamp) -> Vec<Vec<String>> 
     if listener.panicking {
         state.push_str("; too few endpoints answer, all are used");
     }
+    let is_range = range.is_some();
     let mut rows = vec![row(
         [
-            listener.listen.to_string(),
+            range.unwrap_or_else(|| listener.listen.to_string()),
             listener.service.clone(),
             String::new(),
             String::new(),
@@ -201,7 +213,11 @@ fn listener_rows(listener: &ListenerStatus, now: Timestamp) -> Vec<Vec<String>> 
                 String::new(),
                 String::new(),
                 name(&endpoint.id),
-                endpoint.address.to_string(),
+                if is_range {
+                    endpoint.address.ip().to_string()
+                } else {
+                    endpoint.address.to_string()
+                },
                 condition(endpoint, now),
             ],
             &endpoint.traffic,
