@@ -38,8 +38,9 @@ pub(crate) struct Sessions {
     /// The others, whose client has sent something in the previous one.
     previous: Period,
     began_at: Option<Instant>,
-    /// The number of sessions so far: tasks take turns.
-    count: usize,
+    /// The number of sessions so far, by the service's address: its tasks take turns. With one number for all, a
+    /// client that alternates between two services could always reach the same task of each.
+    turns: HashMap<Ipv4Addr, usize>,
 }
 
 #[derive(Debug, Default)]
@@ -140,13 +141,14 @@ impl Sessions {
             return None;
         };
         let node = &index.table().node;
-        let task = choose(service, node, self.count)?;
+        let turn = self.turns.get(ends.service.ip()).copied().unwrap_or(0);
+        let task = choose(service, node, turn)?;
         let end = End::new(task, ends.service.port());
         let source = match task.node == *node {
             true => self.free_source(ends, end.address)?,
             false => ends.client,
         };
-        self.count += 1;
+        self.turns.insert(*ends.service.ip(), turn.wrapping_add(1));
         Some(Route {
             source,
             node: task.node.clone(),
@@ -327,6 +329,31 @@ mod tests {
         table.networks[0].services[0].tasks[0].state = TaskState::Draining;
         let route = sessions.route(&Index::new(table), branch, now).unwrap();
         assert_eq!(route.task.address, socket(4000));
+    }
+
+    #[test]
+    fn the_tasks_of_each_service_take_turns() {
+        let mut table = example::table("a");
+        let mut other = table.networks[0].services[0].clone();
+        (other.name, other.address) = ("statsd".to_owned(), Some([10, 208, 0, 90].into()));
+        for (task, last) in other.tasks.iter_mut().zip(91..) {
+            (task.id, task.address) = (format!("statsd{last}"), [10, 208, 0, last].into());
+        }
+        table.networks[0].services.push(other);
+        let (index, mut sessions) = (Index::new(table), Sessions::default());
+        let reached = (1..).zip([10, 90, 10, 90]).map(|(port, last)| {
+            let mut ends = ends(&format!("10.208.0.20:{port}"));
+            ends.service.set_ip([10, 208, 0, last].into());
+            sessions
+                .route(&index, ends, Instant::now())
+                .unwrap()
+                .task
+                .task
+        });
+        assert_eq!(
+            Vec::from_iter(reached),
+            ["db1", "statsd91", "db2", "statsd92"]
+        );
     }
 
     #[test]
