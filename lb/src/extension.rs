@@ -50,6 +50,14 @@ pub trait Extension: Send + Sync + 'static {
     /// Takes the sockets of an earlier process, before the first data.
     fn inherit(&self, sockets: Vec<(String, OwnedFd)>) -> BoxFuture<'_, ()>;
 
+    /// What a successor should remember. The extension continues to use it.
+    fn export_state(&self) -> serde_json::Value {
+        serde_json::Value::Null
+    }
+
+    /// Takes the state of an earlier process, which may be of another version, before the first data.
+    fn import_state(&self, _state: serde_json::Value) {}
+
     /// Stops accepting connections. Existing ones continue.
     fn stop_listening(&self) -> BoxFuture<'_, ()>;
 

@@ -22,7 +22,7 @@ use crate::judge::{self, End, Target};
 use crate::link::Links;
 use crate::packet::Sender;
 use crate::resolver::{Resolver, Transport};
-use crate::sessions::{Ends, Sessions};
+use crate::sessions::{Ends, Sessions, Snapshot};
 use crate::tables::Tables;
 use crate::wire::{Kind, Request};
 
@@ -59,6 +59,17 @@ impl Datagrams {
             let _ = self.sender.set(Sender::open()?);
         }
         Ok(())
+    }
+
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.snapshot(Instant::now())
+    }
+
+    /// Replaces all sessions.
+    pub(crate) fn restore(&self, snapshot: Snapshot) {
+        let restored = Sessions::restore(snapshot, Instant::now());
+        *self.sessions.lock().unwrap_or_else(PoisonError::into_inner) = restored;
     }
 
     /// Receives datagrams until the future is dropped. `queries` tracks those that wait for an

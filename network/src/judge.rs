@@ -14,7 +14,7 @@ use crate::index::{Holder, Index};
 use crate::table::{DNS_PORT, Task};
 
 /// One end of a connection, as the relays name it to each other.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct End {
     /// The id of the task.
     pub task: String,

@@ -101,6 +101,7 @@ pub struct Relay {
     commands: mpsc::Sender<Command>,
     status: Arc<Mutex<Status>>,
     published: Arc<Published>,
+    datagrams: Arc<Datagrams>,
     connections: TaskTracker,
 }
 
@@ -151,7 +152,7 @@ impl Relay {
                 Arc::clone(&datagrams),
                 retired.clone(),
             )),
-            datagrams,
+            datagrams: Arc::clone(&datagrams),
             links,
             chooser,
             tables,
@@ -171,6 +172,7 @@ impl Relay {
             commands,
             status,
             published,
+            datagrams,
             connections,
         }))
     }
@@ -226,6 +228,19 @@ impl Extension for Relay {
         Box::pin(async {
             self.ask(|done| Command::Inherit(sockets, done)).await;
         })
+    }
+
+    fn export_state(&self) -> serde_json::Value {
+        serde_json::json!(self.datagrams.snapshot())
+    }
+
+    fn import_state(&self, state: serde_json::Value) {
+        match serde_json::from_value(state) {
+            Ok(snapshot) => self.datagrams.restore(snapshot),
+            Err(error) => {
+                tracing::warn!(%error, "unreadable UDP sessions: their clients get new tasks")
+            }
+        }
     }
 
     fn stop_listening(&self) -> BoxFuture<'_, ()> {

@@ -8,14 +8,19 @@
 //! A task may answer from another socket, as TFTP does. This begins a session between the client and that port of the
 //! service's address. For a task on another host, it does so only until the port that the client has asked answers.
 
+mod snapshot;
+
 use std::collections::HashMap;
 use std::mem;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
+
 use crate::index::{Holder, Index};
 use crate::judge::End;
 use crate::table::{Service, Task};
+pub(crate) use snapshot::Snapshot;
 
 /// A session ends when the client has sent nothing for one to two periods. Answers do not extend it: a
 /// task may also send unrelated datagrams to the same client, which then must have their true source.
@@ -53,14 +58,14 @@ struct Period {
 }
 
 /// The client and the service as the client sees them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Ends {
     pub(crate) client: SocketAddrV4,
     pub(crate) service: SocketAddrV4,
 }
 
 /// Where a datagram for a service goes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Route {
     /// The node of the task.
     pub(crate) node: String,

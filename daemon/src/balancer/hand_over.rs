@@ -16,6 +16,9 @@ use super::retired::RETIRE_PATIENCE;
 /// of containers then wait in the sockets' queues.
 const RELAY_PATIENCE: Duration = Duration::from_millis(500);
 
+/// The new relay gets no table meanwhile. A full set of UDP sessions has about 12 MB.
+const STATE_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl Owner {
     /// Replaces the process of `link` with a new one.
     pub(super) async fn hand_over(
@@ -52,6 +55,12 @@ impl Owner {
         let old = std::mem::replace(link, next);
         tracing::info!(before, after, "a new balancer has taken over");
         self.listeners.update(link).await;
+        // As late as possible: sessions that begin in the old relay from now on may move.
+        let passed = Client::pass_extension_state(old.control(), link.control());
+        let passed = timeout(STATE_TIMEOUT, passed).await;
+        if !matches!(passed, Ok(Ok(()))) {
+            tracing::debug!(?passed, "the old relay passes no UDP sessions on");
+        }
         self.show_generations([link.generation(), old.generation()]);
         // Without a container network, this returns at once. A relay that fails is not waited for.
         let _ = timeout(

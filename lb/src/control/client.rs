@@ -292,6 +292,23 @@ impl Client {
         Ok(())
     }
 
+    /// Copies the extension's state from one control socket to another, whose extension has no data yet.
+    ///
+    /// # Errors
+    ///
+    /// If a connection fails, or there is no extension. A balancer of version 0.3 closes the connection.
+    pub async fn pass_extension_state(from: &Path, to: &Path) -> Result<(), ClientError> {
+        let (mut old, mut new) = (Self::connect(from).await?, Self::connect(to).await?);
+        let state = match old.call(Request::ExportExtension).await? {
+            Reply::ExtensionState(state) => state,
+            other => return Err(unexpected(&other)),
+        };
+        match new.call(Request::ImportExtension(state)).await? {
+            Reply::Inherited => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Sends data to the extension. Ask for the status first: only a balancer with an extension
     /// reports one, and an older balancer does not know this request.
     ///

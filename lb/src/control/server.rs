@@ -338,7 +338,11 @@ impl Conversation<'_> {
                 service.balancer.udp().inherited().extend(flows);
                 Reply::Inherited
             }
-            Request::Extend(_) | Request::ExtensionSockets | Request::InheritExtension { .. } => {
+            Request::Extend(_)
+            | Request::ExtensionSockets
+            | Request::InheritExtension { .. }
+            | Request::ExportExtension
+            | Request::ImportExtension(_) => {
                 return self.extend(request).await;
             }
             Request::Configure(settings) => {
@@ -365,6 +369,11 @@ impl Conversation<'_> {
                 extension
                     .inherit(names.into_iter().zip(sockets).collect())
                     .await;
+                Reply::Inherited
+            }
+            Request::ExportExtension => Reply::ExtensionState(extension.export_state()),
+            Request::ImportExtension(state) => {
+                extension.import_state(state);
                 Reply::Inherited
             }
             _ => {

@@ -81,6 +81,10 @@ pub(crate) enum Request {
     InheritExtension {
         names: Vec<String>,
     },
+    /// Asks for what the extension's successor should remember.
+    ExportExtension,
+    /// Hands over the state of an earlier extension.
+    ImportExtension(serde_json::Value),
     Shutdown,
     /// Like `Shutdown`, with its own time limit for the connections.
     Retire {
@@ -137,6 +141,7 @@ pub(crate) enum Reply {
     Extended,
     /// The names of the sockets that come with the frame.
     ExtensionSockets(Vec<String>),
+    ExtensionState(serde_json::Value),
     ShuttingDown,
     Refused(Refusal),
 }

@@ -26,6 +26,22 @@ while True:
     server.sendto(os.environ['NAME'].encode(), client)
 ";
 
+/// Six sockets ask the service by name, wait for `/go`, and ask again in reverse, so that new turns cannot give the same tasks.
+const BY_NAME: &str = "
+import os, socket, time
+def ask(client):
+    client.send(b'?')
+    return client.recv(64).decode()
+clients = [socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(6)]
+for client in clients:
+    client.settimeout(5)
+    client.connect(('dns', 5353))
+print(*map(ask, clients), flush=True)
+while not os.path.exists('/go'):
+    time.sleep(0.1)
+print(*reversed([ask(client) for client in reversed(clients)]), flush=True)
+";
+
 /// The load ends after this many rounds, even if the test has failed.
 const ROUNDS: usize = 20_000;
 
@@ -69,7 +85,43 @@ fn no_datagram_is_lost_during_an_update() -> Result<()> {
     let clients = cluster.hosts.client().thread(clients)?.join();
     let clients = clients.ok().context("the client has panicked")???;
     let before: Vec<_> = clients.iter().map(|one| ask(one, target)).collect();
+    let run = [
+        "--name=client",
+        "--restart-condition=none",
+        "--constraint=node.hostname==host2",
+        "programs",
+        "python3",
+        "-c",
+        BY_NAME,
+    ];
+    cluster.create(&run)?;
+    let client_id = host
+        .docker(&["ps", "--quiet", "--filter=name=client"])?
+        .success()?;
+    let line = |number: usize| {
+        wait_until(LATER, "the answers by name", || {
+            let log = host.docker(&["logs", client_id.trim()])?.success()?;
+            Ok(log.lines().nth(number).map(str::to_owned))
+        })
+    };
+    let by_name = line(0)?;
+    ensure!(
+        BTreeSet::from_iter(by_name.split(' ')).len() == 3,
+        "{by_name}"
+    );
     host.swarmlet(&["lb", "restart"])?.success()?;
+    host.docker(&[
+        "exec",
+        client_id.trim(),
+        "python3",
+        "-c",
+        "open('/go', 'w')",
+    ])?
+    .success()?;
+    ensure!(
+        line(1)? == by_name,
+        "a session between containers has moved"
+    );
     // In reverse, so that new turns cannot give the same tasks.
     for (client, before) in clients.iter().zip(before).rev() {
         ensure!(ask(client, target)? == before?, "a flow has moved");
