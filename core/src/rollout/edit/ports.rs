@@ -6,8 +6,12 @@ use crate::model::PortSpec;
 /// Removes published ports, then adds others. An already published port keeps its position and
 /// gets the new options.
 pub(super) fn edit(ports: &mut Vec<PortSpec>, removed: &[PortSpec], added: &[PortSpec]) -> Result {
+    let mut before = ports.clone();
     for port in removed {
-        remove_port(ports, port)?;
+        if let Err(error) = remove_port(ports, port) {
+            // A refused edit removes nothing, so the error must list the ports that earlier removals have taken.
+            return Err(remove_port(&mut before, port).err().unwrap_or(error));
+        }
     }
     for port in added {
         // If no published port is given, any existing one matches.
@@ -194,6 +198,16 @@ mod tests {
         // Without its last name, a route would get all hosts.
         edit(&mut ports, &[plain(&["b"], "")], &[]).unwrap();
         assert_eq!(ports, [plain(&["a"], "/x")]);
+    }
+
+    #[test]
+    fn a_refused_removal_lists_all_ports_that_stay() {
+        let mut ports = Vec::from_iter((0..3).map(|step| ingress(9000 + step, 80 + step)));
+        let removed = Vec::from_iter((9001..9005).map(|number| ingress(0, number)));
+        assert_eq!(
+            edit(&mut ports, &removed, &[]).unwrap_err().to_string(),
+            "port 9003/tcp is not published: the service publishes 9000-9002:80-82/tcp"
+        );
     }
 
     #[test]
