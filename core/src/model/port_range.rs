@@ -60,9 +60,11 @@ impl fmt::Display for PublishedRange<'_> {
 }
 
 impl PortSpec {
-    /// Joins the neighbours in a list that form a range.
+    /// Joins the ports that form a range, wherever they are in the list. A range has the place of its earliest port.
     pub fn ranges(ports: &[Self]) -> impl Iterator<Item = PublishedRange<'_>> {
-        let runs = ports.chunk_by(|one, next| {
+        let mut sorted = Vec::from_iter(ports.iter().enumerate());
+        sorted.sort_by_key(|(_, port)| (port.protocol, port.address, port.published, port.target));
+        let runs = sorted.chunk_by(|&(_, one), &(_, next)| {
             let (published, target) = (next.published, next.target);
             PortRange::is_next(one.target, target)
                 && (PortRange::is_next(one.published, published)
@@ -74,10 +76,15 @@ impl PortSpec {
                         ..one.clone()
                     }
         });
-        runs.map(|run| PublishedRange {
-            port: &run[0],
-            published: PortRange::of(run, |port| port.published),
-            targets: PortRange::of(run, |port| port.target),
-        })
+        let mut ranges = Vec::from_iter(runs.map(|run| {
+            let range = PublishedRange {
+                port: run[0].1,
+                published: PortRange::of(run, |(_, port)| port.published),
+                targets: PortRange::of(run, |(_, port)| port.target),
+            };
+            (run.iter().map(|&(place, _)| place).min(), range)
+        }));
+        ranges.sort_by_key(|&(place, _)| place);
+        ranges.into_iter().map(|(_, range)| range)
     }
 }
