@@ -108,8 +108,9 @@ fn get(client: &Namespace, host: usize, user: &str) -> Result<String> {
         "-s",
         "--noproxy",
         "*",
+        // A mistake may leave the site without a task, and a client then waits for 30 s: the limit of a test's command.
         "--max-time",
-        "30",
+        "10",
         "-w",
         " %{http_code}",
     ];
