@@ -14,7 +14,8 @@
 //!
 //! ```text
 //! balancer died:        start the next, Inherit, SetTable
-//! balancer is replaced: move its socket aside; start the next, Inherit, InheritFlows, SetTable; Retire the old
+//! balancer is replaced: move its socket aside; start the next, Inherit, InheritFlows, SetTable,
+//!                       ImportExtension; Retire the old
 //! ```
 
 mod aside;
