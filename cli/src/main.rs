@@ -15,7 +15,6 @@ mod args;
 mod client;
 mod commands;
 mod edge;
-mod elf;
 mod event_stream;
 #[cfg(target_os = "linux")]
 mod host;

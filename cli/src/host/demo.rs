@@ -2,7 +2,6 @@
 //! through every node. Each step is a command that a user would type. Everything that the
 //! demo creates is removed at its end, also after a failure.
 
-mod archive;
 mod image;
 mod nodes;
 mod requests;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use ring::digest::{SHA256, digest};
+use swarmlet_archive::elf;
 
 use super::facts::Facts;
-use crate::elf;
 use crate::remote::Failure;
 use crate::version::{OWN_VERSION, numbers};
 

@@ -9,8 +9,8 @@ use bollard::query_parameters::{
     RemoveImageOptionsBuilder,
 };
 use futures_util::TryStreamExt;
+use swarmlet_archive::program::{self, LIBRARIES};
 
-use super::archive::{self, LIBRARIES};
 use crate::output::print;
 
 /// Repository of the image. Each demo uses its own tag.
@@ -46,8 +46,9 @@ impl Image {
             "\n$ tar -c swarmlet | docker import --change 'ENTRYPOINT [\"/swarmlet\",\"whoami\"]' - {}\n",
             self.name
         ))?;
-        let program = std::env::current_exe().context("cannot find the path of this program")?;
-        let archive = archive::of(&program)?;
+        let own = std::env::current_exe().context("cannot find the path of this program")?;
+        let archive = program::pack(&own)
+            .context("cannot make the image (try `swarmlet demo --runtime process`)")?;
         let libraries = format!("ENV LD_LIBRARY_PATH=/{LIBRARIES}");
         let changes = [
             "ENTRYPOINT [\"/swarmlet\",\"whoami\"]",

@@ -7,7 +7,8 @@ const MAGIC: &[u8] = b"\x7fELF\x02\x01";
 const PT_INTERP: usize = 3;
 
 /// The machine that can run a program, as `uname -m` names it. `None` if the file is not in the format of Linux.
-pub(crate) fn machine(program: &[u8]) -> Option<&'static str> {
+#[must_use]
+pub fn machine(program: &[u8]) -> Option<&'static str> {
     match number(program, 18, 2).filter(|_| program.starts_with(MAGIC))? {
         0x3e => Some("x86_64"),
         0xb7 => Some("aarch64"),
@@ -16,7 +17,8 @@ pub(crate) fn machine(program: &[u8]) -> Option<&'static str> {
 }
 
 /// The path of the loader of a dynamically linked program. `None` if the program is static.
-pub(crate) fn loader(program: &[u8]) -> Option<&str> {
+#[must_use]
+pub fn loader(program: &[u8]) -> Option<&str> {
     let table = number(program, 32, 8).filter(|_| program.starts_with(MAGIC))?;
     let (length, count) = (number(program, 54, 2)?, number(program, 56, 2)?);
     let segments = program.get(table..)?.chunks_exact(length.max(1));

@@ -1,33 +1,31 @@
-//! The files of the demo's image: this program and, if it is linked dynamically, its loader and libraries.
+//! The files of an image without a base image: a program and, if it is linked dynamically, its loader and libraries.
 //!
 //! `cargo install` builds such a program, because it ignores the repository's `.cargo/config.toml`.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
-
-use anyhow::{Context, Result, ensure};
+use std::{fs, io};
 
 use crate::elf;
 
 /// The directory of the libraries in the archive. The loader must be told about it, because its own list of
 /// directories differs between distributions.
-pub(super) const LIBRARIES: &str = "libraries";
+pub const LIBRARIES: &str = "libraries";
 
 /// A tar archive with the program as `/swarmlet`, and everything that it needs to run.
 ///
 /// # Errors
 /// A file cannot be read, or the loader does not list the libraries.
-pub(super) fn of(program: &Path) -> Result<Vec<u8>> {
-    let read =
-        |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+pub fn pack(program: &Path) -> io::Result<Vec<u8>> {
+    let read = |path: &Path| {
+        fs::read(path).map_err(|error| failed(&format!("read {}", path.display()), &error))
+    };
     let mut archive = tar::Builder::new(Vec::new());
     let mut add = |name: &str, bytes: &[u8]| {
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes.len() as u64);
         header.set_mode(0o755);
-        let added = archive.append_data(&mut header, name, bytes);
-        added.with_context(|| format!("cannot pack {name}"))
+        archive.append_data(&mut header, name, bytes)
     };
     let bytes = read(program)?;
     add("swarmlet", &bytes)?;
@@ -39,19 +37,22 @@ pub(super) fn of(program: &Path) -> Result<Vec<u8>> {
             add(&format!("{LIBRARIES}/{name}"), &read(path.as_ref())?)?;
         }
     }
-    archive.into_inner().context("cannot pack the program")
+    archive.into_inner()
 }
 
 /// The output of `ldd`, which is not installed everywhere.
-fn list(loader: &str, program: &Path) -> Result<String> {
+fn list(loader: &str, program: &Path) -> io::Result<String> {
     let output = Command::new(loader).arg("--list").arg(program).output();
-    let output = output.with_context(|| format!("cannot run {loader}"))?;
-    ensure!(
-        output.status.success(),
-        "cannot list the libraries of this program ({}): try `swarmlet demo --runtime process`",
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
+    let output = output.map_err(|error| failed(&format!("run {loader}"), &error))?;
+    if !output.status.success() {
+        let reason = String::from_utf8_lossy(&output.stderr);
+        return Err(failed("list the libraries of this program", &reason.trim()));
+    }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn failed(step: &str, reason: &dyn std::fmt::Display) -> io::Error {
+    io::Error::other(format!("cannot {step}: {reason}"))
 }
 
 /// Names and paths, from lines such as `libc.so.6 => /lib/libc.so.6 (0x7f00)`.
@@ -63,14 +64,14 @@ fn libraries(listed: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 
     #[test]
     fn a_dynamic_program_runs_with_the_files_of_its_archive() {
         let root = tempfile::tempdir().unwrap();
-        let archive = of(Path::new("/bin/ls")).unwrap();
+        let archive = pack(Path::new("/bin/ls")).unwrap();
         tar::Archive::new(&archive[..]).unpack(&root).unwrap();
         let program = root.path().join("swarmlet");
         let bytes = fs::read(&program).unwrap();
