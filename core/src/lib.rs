@@ -20,7 +20,7 @@
 //! | `nodes` | [`liveness`] says which nodes are ready, [`diagnosis`] what is wrong with them, [`seats`] which are managers, and [`disk_space`] which of them can lead. [`notices`], [`rejoin`] and [`recovery`] handle hosts that go or return, and [`engine_restart`] the containers that a shutdown stops. |
 //! | `data` | [`volumes`] says where data is, and [`operations`] backs it up, restores and moves it, also for [`backup_schedule`] and [`evacuation`]. [`restore`] returns a cluster to a backup. [`images`], [`files`], [`backup_sets`] and [`cleanup`] decide what stays. |
 //! | `traffic` | [`endpoints`] derives the routing table, [`networks`] creates the default network, and [`certificates`] says when to order and to renew. [`failed_requests`] judges the answers of tasks. |
-//! | `observe` | [`events`], [`findings`], [`notifications`] and [`condition`] tell people what happens. [`logs`] and [`exec`] choose the tasks for a user's command. [`usage`] keeps the history of CPU, memory and traffic. [`viewer`] hides free text. |
+//! | `observe` | [`events`], [`findings`], [`notifications`] and [`condition`] tell people what happens. [`logs`] and [`exec`] choose the tasks for a user's command. [`usage`] keeps the history of CPU, memory and traffic. [`viewer`] hides free text. [`selftest`] hides and removes the objects of a self-test. |
 //!
 //! A [`plan`](plan::plan) plays rounds on a copy of the state, to show what a change does to tasks. It assumes that waits end
 //! and releases succeed, and leaves schedules, operations on volumes and clean-ups out.
@@ -60,7 +60,9 @@ pub use nodes::{
     clock, diagnosis, disk_space, divergence, engine_restart, expulsion, hosts, leader, liveness,
     local_start, node_removal, notices, recovery, rejoin, seats,
 };
-pub use observe::{condition, events, exec, findings, logs, notifications, usage, viewer};
+pub use observe::{
+    condition, events, exec, findings, logs, notifications, selftest, usage, viewer,
+};
 pub use rollout::{
     admission, defaults, deployment, difference, edit, plan, release, secret_variables, verdict,
 };

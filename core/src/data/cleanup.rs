@@ -11,7 +11,7 @@
 //! |---|---|
 //! | a container on the host, also one that has ended or is no task; a task of the node | never |
 //! | a service, its previous specification, a kept deployment, a task of another node | when the disk is short, one per round |
-//! | nothing | after [`GRACE`]; at once when the disk is short |
+//! | nothing | after [`GRACE`]; at once when the disk is short, and the image of a self-test |
 //!
 //! | event | result |
 //! |---|---|
@@ -115,8 +115,14 @@ impl Waiting {
             let is_needed = !item.references.is_disjoint(&needs.later);
             let unneeded = (!is_needed).then(|| unneeded.unwrap_or(now));
             self.0.insert(item.id.clone(), (idle, unneeded));
+            let is_temporary = item
+                .references
+                .iter()
+                .any(|name| crate::selftest::is_image(name));
             match unneeded {
-                Some(since) if item.is_short || now >= since + GRACE => due.push(item.id.clone()),
+                Some(since) if item.is_short || is_temporary || now >= since + GRACE => {
+                    due.push(item.id.clone())
+                }
                 None if item.is_short => drop(spare.insert((idle, &item.id))),
                 _ => {}
             }

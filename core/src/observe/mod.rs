@@ -6,5 +6,6 @@ pub mod exec;
 pub mod findings;
 pub mod logs;
 pub mod notifications;
+pub mod selftest;
 pub mod usage;
 pub mod viewer;

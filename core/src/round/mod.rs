@@ -7,7 +7,7 @@
 //! |---|---|
 //! | those that read only the state and the time | after a change of the state, or at a [deadline](next_deadline) |
 //! | those that read what the leader has [`Heard`], and the verdicts of deployments | in every round: silence causes no event |
-//! | chores: scaling tasks and hosts, and removing unused images and certificates | once a second |
+//! | chores: scaling tasks and hosts, and removing unused images, certificates and ended self-tests | once a second |
 //!
 //! # Deciders outside the round
 //!
@@ -41,7 +41,8 @@ use crate::schema::{self, Asked, Feature};
 use crate::state::State;
 use crate::{
     certificates, deployment, diagnosis, drain, files, handover, hosts, images, leader, liveness,
-    networks, notices, operations, orchestrator, rebalance, rejoin, release, scheduler, triggers,
+    networks, notices, operations, orchestrator, rebalance, rejoin, release, scheduler, selftest,
+    triggers,
 };
 
 pub use deadline::next_deadline;
@@ -159,6 +160,7 @@ impl Rounds {
             self.requests.clean_up(state);
             add(&mut all, self.autoscaler.decide(state, &heard.cpu, now));
             add(&mut all, tidy(state, now));
+            add(&mut all, selftest::clean_up(state, now));
             add(&mut all, hosts::mark(state));
             if !all
                 .iter()

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use swarmlet_agent::{Alarm, SinkError, SinkReport};
+use swarmlet_core::selftest;
 use swarmlet_lb::Event;
 use swarmlet_lb::control::{ClientError, Refusal};
 use swarmlet_lb::table::Table;
@@ -298,7 +299,14 @@ impl Owner {
             self.failed_hosts.send_replace(summary.failed_hosts.clone());
         }
         let forwarded = self.forwarded.borrow_and_update().clone();
-        let errors = summary.port_errors.clone();
+        let mut errors = summary.port_errors.clone();
+        // A self-test must not take this host out of its load balancer.
+        errors.retain(|error| {
+            let mut listeners = self.table.iter().flat_map(|table| &table.listeners);
+            !listeners.any(|listener| {
+                listener.listen == error.listen && selftest::run_of(&listener.service).is_some()
+            })
+        });
         let mut all = vec![summary];
         all.extend(self.retired.summaries());
         self.reports.send_if_modified(|report| {

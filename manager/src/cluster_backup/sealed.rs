@@ -71,7 +71,8 @@ pub(crate) fn write<W: Write>(state: &State, output: W) -> io::Result<(W, Summar
     // The key of this very state, so that no backup contains a newer key than the one that opens it.
     let key = key(state).map_err(|status| io::Error::other(status.message()))?;
     let mut writer = Writer::new(output, &key, &header)?;
-    writer.write_all(&Zeroizing::new(swarmlet_proto::encode_snapshot(state)))?;
+    let saved = swarmlet_core::selftest::hide(state);
+    writer.write_all(&Zeroizing::new(swarmlet_proto::encode_snapshot(&saved)))?;
     writer.finish()
 }
 

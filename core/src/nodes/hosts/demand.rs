@@ -143,7 +143,9 @@ fn waiting<'a>(
     };
     let host = std::cell::LazyCell::new(move || new_host(state, is_member));
     tasks.filter(move |task| {
-        scheduler::lacks_node(state, task) && host.as_ref().is_some_and(|host| host.takes(task))
+        scheduler::lacks_node(state, task)
+            && crate::selftest::run_of(&task.service_name).is_none()
+            && host.as_ref().is_some_and(|host| host.takes(task))
     })
 }
 

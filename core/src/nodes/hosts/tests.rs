@@ -131,7 +131,12 @@ fn the_group_grows_once_by_what_the_tasks_need() {
 
 #[test]
 fn no_host_is_added_that_would_not_help() {
-    let loads: [fn(&mut Case); 5] = [
+    let loads: [fn(&mut Case); 6] = [
+        |it| {
+            it.create(3, 4, |web| {
+                web.name = format!("{}_web", crate::selftest::stack_name(1))
+            })
+        },
         |it| it.create(1, 5, |_| {}),
         |it| it.create(3, 4, constrained("node.role==manager")),
         |it| it.create(3, 4, constrained("node.hostname==n3")),

@@ -81,6 +81,7 @@ pub enum FindingLevel {
 /// The findings of a cluster.
 #[must_use]
 pub fn all(state: &State, now: Timestamp) -> Vec<Finding> {
+    let state = &*crate::selftest::hide(state);
     let mut found = nodes::find(state);
     for service in state.services().filter(|it| it.spec.one_off.is_none()) {
         found.extend(ports::closed(state, service, now));

@@ -6,6 +6,7 @@ use super::{DEPLOYMENT, report};
 use crate::events::{Event, Kind};
 use crate::findings::Finding;
 use crate::model::{Deployment, Timestamp};
+use crate::selftest;
 use crate::state::State;
 
 /// A failed deployment stays in its stack's history, but needs no room among the incidents for longer.
@@ -23,7 +24,9 @@ pub(super) fn failed(
     let since = since.max(now.before(RECENT));
     let mut deployments: Vec<&Deployment> = state.deployments().collect();
     deployments.sort_by_key(|deployment| deployment.number);
-    let events = events.iter().filter(|event| event.at >= since);
+    let events = events
+        .iter()
+        .filter(|event| event.at >= since && selftest::run_of(&event.name).is_none());
     let stacks = deployments.iter().filter_map(|it| deployment(it, since));
     stacks
         .chain(events.filter_map(|it| update(state, it)))

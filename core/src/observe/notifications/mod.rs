@@ -138,6 +138,12 @@ pub fn failed(
     reason: &str,
     now: Timestamp,
 ) {
+    if what
+        .split(' ')
+        .any(|word| crate::selftest::run_of(word).is_some())
+    {
+        return;
+    }
     let name = match kind {
         OperationKind::Backup | OperationKind::Verify => BACKUP,
         OperationKind::Restore | OperationKind::Load => RESTORE,
