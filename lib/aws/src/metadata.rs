@@ -29,7 +29,8 @@ pub struct Metadata {
 
 impl Metadata {
     /// The service of this host; `None` outside EC2. The variables are those of the SDKs of AWS.
-    pub(crate) fn find() -> Option<Self> {
+    #[must_use]
+    pub fn find() -> Option<Self> {
         if variable("AWS_EC2_METADATA_DISABLED")
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
         {
@@ -47,6 +48,24 @@ impl Metadata {
             url: url.trim_end_matches('/').to_owned(),
             token: Arc::default(),
         }
+    }
+
+    /// The `NAME=VALUE` with which [`find`](Self::find) has the same result in a container as in this process.
+    #[must_use]
+    pub fn variable_for_containers() -> String {
+        match Self::find() {
+            Some(service) => format!("AWS_EC2_METADATA_SERVICE_ENDPOINT={}", service.url),
+            None => "AWS_EC2_METADATA_DISABLED=true".to_owned(),
+        }
+    }
+
+    /// Whether this process could get the credentials of the instance's role, by version 2 or version 1 of the service.
+    /// It reads only the role's name.
+    pub async fn offers_role(&self) -> bool {
+        const ROLES: &str = "iam/security-credentials/";
+        let without_token = Request::get(format!("{}/latest/meta-data/{ROLES}", self.url));
+        let (second, first) = tokio::join!(self.required(ROLES), ask(without_token));
+        second.or(first).is_ok_and(|role| !role.is_empty())
     }
 
     /// Such as `i-0123456789abcdef0`.

@@ -37,6 +37,9 @@ impl DockerRuntime {
         if let Some(content) = &container.stored_image {
             return self.have_stored(scope, image, content).await;
         }
+        if swarmlet_core::selftest::is_image(image) {
+            return self.have_own_program(scope, image).await;
+        }
         if self.image_is_here(image).await? {
             self.note_used(scope, image, image).await;
             return Ok(());

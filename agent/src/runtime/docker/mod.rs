@@ -42,6 +42,7 @@ mod record;
 mod release_tests;
 mod resolve;
 mod rotation;
+mod selftest_image;
 mod shutdown;
 mod start_period;
 mod steps;
