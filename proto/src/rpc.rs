@@ -184,6 +184,7 @@ pub static RPCS: &[Rpc] = &[
     row("BackupSchedules/ListBackups",      Managers,         Admin,  Reveals, LeaderIfAny),
     row("BackupSchedules/ConfigureBackups", Managers,         Admin,  Changes, Leader),
     row("BackupSchedules/RequestBackup",    Managers,         Admin,  Changes, Leader),
+    row("BackupSchedules/TryBucket",        Managers,         Admin,  Changes, Leader),
     row("VolumeData/BackUp",                Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Recover",               Managers,         Admin,  Changes, AnyManager),
     row("VolumeData/Relocate",              Managers,         Admin,  Changes, AnyManager),

@@ -137,6 +137,24 @@ impl BackupSchedules for ScheduleService {
         Ok(Response::new(v1::RequestBackupResponse { set_ms: set.0 }))
     }
 
+    async fn try_bucket(
+        &self,
+        _: Request<v1::TryBucketRequest>,
+    ) -> Result<Response<v1::TryBucketResponse>, Status> {
+        let state = self.state().await?;
+        let schedule = state
+            .backup_schedule()
+            .filter(|schedule| schedule.destination.is_bucket());
+        let Some((schedule, cluster)) = schedule.zip(state.cluster()) else {
+            return Err(Status::failed_precondition(
+                "scheduled backups use no bucket",
+            ));
+        };
+        let probe = schedule.destination.join(cluster.id.as_str()).join("probe");
+        within_deadline(&schedule.destination, try_out(&probe)).await?;
+        Ok(Response::new(v1::TryBucketResponse {}))
+    }
+
     async fn list_backups(
         &self,
         request: Request<v1::ListBackupsRequest>,

@@ -5197,6 +5197,10 @@ pub struct ListedBackupSet {
     #[prost(bool, tag = "180")]
     pub lacks_volumes: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TryBucketRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TryBucketResponse {}
 /// Generated client implementations.
 pub mod backup_schedules_client {
     #![allow(
@@ -5391,6 +5395,31 @@ pub mod backup_schedules_client {
                 .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "ListBackups"));
             self.inner.unary(req, path, codec).await
         }
+        /// Writes, reads, lists and removes a small object in the bucket of scheduled backups. Fails with the reason.
+        pub async fn try_bucket(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TryBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryBucketResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarmlet.v1.BackupSchedules/TryBucket",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarmlet.v1.BackupSchedules", "TryBucket"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5434,6 +5463,14 @@ pub mod backup_schedules_server {
             request: tonic::Request<super::ListBackupsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListBackupsResponse>,
+            tonic::Status,
+        >;
+        /// Writes, reads, lists and removes a small object in the bucket of scheduled backups. Fails with the reason.
+        async fn try_bucket(
+            &self,
+            request: tonic::Request<super::TryBucketRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryBucketResponse>,
             tonic::Status,
         >;
     }
@@ -5682,6 +5719,51 @@ pub mod backup_schedules_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarmlet.v1.BackupSchedules/TryBucket" => {
+                    #[allow(non_camel_case_types)]
+                    struct TryBucketSvc<T: BackupSchedules>(pub Arc<T>);
+                    impl<
+                        T: BackupSchedules,
+                    > tonic::server::UnaryService<super::TryBucketRequest>
+                    for TryBucketSvc<T> {
+                        type Response = super::TryBucketResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TryBucketRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupSchedules>::try_bucket(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TryBucketSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

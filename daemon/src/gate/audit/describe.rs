@@ -160,6 +160,7 @@ fn without_object(rpc: &str) -> &str {
         "Notifications/SetPingUrl" => "cluster update --notify-ping",
         "Notifications/TestNotifier" => "cluster update --notify-test",
         "BackupSchedules/RequestBackup" => "cluster backups run",
+        "BackupSchedules/TryBucket" => "selftest",
         "LocalBackups/SaveCluster" => "cluster backup",
         "LocalBackups/RestoreCluster" => "cluster restore",
         "LocalBackups/ShowBackupKey" => "cluster backup-key",
