@@ -157,6 +157,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Ui(args) => one_thread()?.block_on(crate::ui::run(&args, &target))?,
         Command::Stats(args) => one_thread()?.block_on(commands::stats::run(args, &target))?,
         Command::Forward(args) => one_thread()?.block_on(commands::forward::run(args, &target))?,
+        Command::Selftest(args) => {
+            return one_thread()?.block_on(commands::selftest::run(&args, &target));
+        }
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
         Command::Context(command) => commands::context::run(command, &target)?,

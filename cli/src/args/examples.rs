@@ -11,6 +11,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("leave", ""),
     ("doctor", "--join 10.0.0.1 --token-file token.txt"),
     ("demo", "--port 8080"),
+    ("selftest", "--kernel-path --idle"),
     ("install", "--no-start"),
     ("uninstall", "--purge"),
     ("daemon", "--data-dir /srv/swarmlet"),

@@ -29,6 +29,7 @@ mod reference;
 mod remote;
 mod route;
 mod run;
+mod selftest;
 mod service;
 mod settings;
 mod stack;
@@ -76,6 +77,7 @@ pub(crate) use printed::{InspectFlags, ListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
 pub(crate) use route::{RouteCommand, RouteLogsArgs};
 pub(crate) use run::RunArgs;
+pub(crate) use selftest::SelftestArgs;
 pub(crate) use service::{
     CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs,
     ServiceLsArgs, ServicePsArgs, ServiceRmArgs, ServiceRunsArgs,
@@ -186,6 +188,11 @@ pub(crate) enum Command {
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
+    /// Run test containers on all hosts, send data between them, and name what does not work
+    ///
+    /// Takes about two minutes for three hosts, and is safe in production: it deploys a temporary stack on
+    /// free ports, changes no other service, and removes everything. The exit code is 1 if a check fails.
+    Selftest(SelftestArgs),
     /// Show or rotate a join token
     JoinToken(JoinTokenArgs),
     /// Show the cluster, role, address, runtime and daemon of this node

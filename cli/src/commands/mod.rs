@@ -38,6 +38,7 @@ mod registry_auth;
 pub(crate) mod role;
 pub(crate) mod route;
 pub(crate) mod run;
+pub(crate) mod selftest;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod stats;

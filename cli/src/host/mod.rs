@@ -11,6 +11,7 @@ mod install;
 pub(crate) mod lb;
 mod membership;
 pub(crate) mod restore;
+mod selftest_task;
 mod start;
 
 use std::path::Path;
@@ -79,6 +80,7 @@ pub(crate) fn run(command: HostCommand, target: &Target) -> Result<ExitCode> {
         HostCommand::CredentialServer => {
             one_thread()?.block_on(swarmlet_network::credentials::serve_loopback())?
         }
+        HostCommand::SelftestTask { role } => selftest_task::run(role)?,
         HostCommand::Shim(args) => return Ok(shim::main(args.args)),
     }
     Ok(ExitCode::SUCCESS)

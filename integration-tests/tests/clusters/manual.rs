@@ -66,6 +66,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
     ),
     (
+        "docs/selftest.md",
+        DoesNotRun("takes a minute: `selftest` runs it on sound hosts, and with planted faults"),
+    ),
+    (
         "docs/notifications.md",
         DoesNotRun("needs the reader's webhook: `notify` of the daemons' tests has a receiver"),
     ),

@@ -56,6 +56,23 @@ pub(crate) enum HostCommand {
     /// Serve the credentials of IAM roles on loopback (started by the agent)
     #[command(hide = true)]
     CredentialServer,
+    /// Be a container of `swarmlet selftest`
+    #[command(hide = true)]
+    SelftestTask {
+        /// What this process does
+        #[arg(value_enum)]
+        role: SelftestRole,
+    },
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(crate) enum SelftestRole {
+    /// Answer other containers
+    Server,
+    /// Only wait, so that probes can run
+    Client,
+    /// Run the steps from standard input
+    Probe,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]

@@ -276,7 +276,7 @@ async fn summary(client: &Client) -> Result<String> {
     let managers = managers(client).await?;
     let managers = counted(managers, "manager");
     Ok(format!(
-        "The cluster has {}, with {managers}. Next, run `swarmlet node ls` or `swarmlet stack deploy`.\n",
+        "The cluster has {}, with {managers}. Next, run `swarmlet selftest`, and then `swarmlet stack deploy`.\n",
         counted(nodes, "node")
     ))
 }

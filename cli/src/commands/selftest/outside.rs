@@ -1,0 +1,215 @@
+//! Checks the cluster from outside: this computer as a client, public addresses, and the bucket of backups.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use futures_util::future::join_all;
+use swarmlet_core::model::{Location, Node, Task};
+use swarmlet_proto::v1;
+use tokio::net::{TcpStream, lookup_host};
+
+use super::hosts::is_public;
+use super::paths::{PathEvidence, Trial};
+use super::protocol::{CONNECT_TIMEOUT, ECHO, greet, within};
+use super::report::{Advice, Check, Status, Subject};
+use super::site::Site;
+use crate::client::{Client, call};
+
+/// How many hosts this computer asks.
+const MAX_ENTRY_POINTS: usize = 4;
+
+/// A balancer may leave out a task for a turn, for example right after its start.
+const TURNS: usize = 3;
+
+/// Checks that all `tasks` answer this computer through each host. `names` are those of the user's SSH hosts, which may
+/// be aliases, so the nodes' `addresses` are tried if none of them answers.
+pub(super) async fn this_computer(
+    names: &[String],
+    addresses: &[String],
+    port: u16,
+    token: &str,
+    tasks: &[Task],
+) -> Vec<Check> {
+    let mut checks = Vec::new();
+    for hosts in [names, addresses] {
+        let asked = join_all(
+            hosts
+                .iter()
+                .take(MAX_ENTRY_POINTS)
+                .map(|host| ask(host, port, token, tasks)),
+        )
+        .await;
+        if checks.is_empty() || asked.iter().any(|check| check.status != Status::Skipped) {
+            checks = asked;
+        }
+        if checks.iter().any(|check| check.status != Status::Skipped) {
+            break;
+        }
+    }
+    if checks.is_empty() {
+        checks.push(Subject::ThisComputer.skipped(
+            &[],
+            "this computer reaches the hosts only through AWS Systems Manager",
+            "",
+        ));
+    }
+    checks
+}
+
+async fn ask(host: &str, port: u16, token: &str, tasks: &[Task]) -> Check {
+    let mut silent: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
+    for number in 0..TURNS * tasks.len() {
+        let answer = match within(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await {
+            Ok(mut stream) => greet(&mut stream, token, ECHO).await,
+            Err(fault) if number == 0 => {
+                let remedy = "a firewall may close this port on purpose; to test this, allow TCP 30000-32767 from this computer";
+                return Subject::ThisComputer.skipped(
+                    &[],
+                    format!("cannot connect to port {port} of {host}: {}", fault.text),
+                    remedy,
+                );
+            }
+            Err(fault) => Err(fault),
+        };
+        match answer {
+            Ok(task) => drop(silent.remove(task.as_str())),
+            Err(fault) => {
+                let found = format!(
+                    "a request to port {port} of {host} has failed: {}",
+                    fault.text
+                );
+                return Subject::ThisComputer.failed(&[], found, Advice::unexplained());
+            }
+        }
+    }
+    if silent.is_empty() {
+        return Subject::ThisComputer.passed(
+            &[],
+            format!("all {} tasks answer in turn through {host}", tasks.len()),
+        );
+    }
+    let found = format!(
+        "{} of {} tasks get no request through {host}",
+        silent.len(),
+        tasks.len()
+    );
+    Subject::ThisComputer.failed(&[], found, Advice::unexplained())
+}
+
+/// Warns of a node whose tasks listen on a public address, unless the other hosts have found these ports closed.
+pub(super) fn exposure(node: &Node, paths: &[PathEvidence<'_>]) -> Check {
+    let facts = &node.description;
+    if !is_public(facts.address) {
+        return Subject::Exposure.passed(&[node], "the host advertises a private address");
+    }
+    let to_node = paths.iter().filter(|path| path.to.id == node.id);
+    if to_node.filter_map(|path| path.works(Trial::TaskPort)).max() == Some(false) {
+        return Subject::Exposure.passed(&[node], "the task ports are closed");
+    }
+    let (first, last) = facts.task_ports;
+    let advice = Advice::new(
+        format!(
+            "{} advertises a public address, and Docker's rules come before those of ufw and firewalld",
+            facts.hostname
+        ),
+        format!(
+            "close TCP and UDP {first}-{last} to the internet in your provider's firewall, or join the host again with a private --advertise-addr"
+        ),
+    );
+    Subject::Exposure.warning(
+        &[node],
+        format!(
+            "the task ports are on the public address {}, and are not encrypted",
+            facts.address
+        ),
+        advice,
+    )
+}
+
+/// A provider may map a public address to the private one, as EC2 does. Only a client outside can see that.
+pub(super) async fn reached_task_port(
+    names: &[String],
+    tested: &[Site],
+    token: &str,
+) -> Option<Check> {
+    let sites = tested
+        .iter()
+        .filter(|site| !is_public(site.node.description.address))
+        .take(MAX_ENTRY_POINTS);
+    let attempts = sites.flat_map(|site| {
+        names
+            .iter()
+            .take(MAX_ENTRY_POINTS)
+            .map(move |name| (site, name))
+    });
+    let attempts = attempts.map(|(site, name)| async move {
+        let port = site.task_port()?.port();
+        let address = lookup_host((name.as_str(), port))
+            .await
+            .ok()?
+            .find(|address| is_public(address.ip()))?;
+        let mut stream = within(CONNECT_TIMEOUT, TcpStream::connect(address))
+            .await
+            .ok()?;
+        let task = greet(&mut stream, token, ECHO).await.ok()?;
+        (task == site.server.id.as_str()).then_some((&site.node, name))
+    });
+    let (node, name) = join_all(attempts).await.into_iter().flatten().next()?;
+    let (first, last) = node.description.task_ports;
+    let advice = Advice::new(
+        "the provider maps this address to the private one, and its firewall lets the task ports pass",
+        format!(
+            "allow TCP and UDP {first}-{last} only between the hosts, in your provider's firewall"
+        ),
+    );
+    Some(Subject::Exposure.warning(
+        &[node],
+        format!("this computer reaches a task port at the public address of {name}"),
+        advice,
+    ))
+}
+
+/// Has the leader try the bucket of scheduled backups. A cluster outside AWS needs none.
+pub(super) async fn bucket(client: &Client, nodes: &[Node]) -> Result<Option<Check>> {
+    let request = v1::InspectBackupsRequest {
+        check_destination: false,
+    };
+    let schedule = call(client.backup_schedules().inspect_backups(request))
+        .await?
+        .schedule;
+    let destination = schedule.and_then(|schedule| schedule.destination.parse::<Location>().ok());
+    if !destination.is_some_and(|place| place.is_bucket()) {
+        let remedy = "run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`";
+        let is_on_aws = nodes.iter().any(|node| node.lifecycle.instance.is_some());
+        return Ok(is_on_aws.then(|| {
+            Subject::Bucket.skipped(&[], "no backups are scheduled to a bucket", remedy)
+        }));
+    }
+    let leader = client
+        .nodes()
+        .await?
+        .into_iter()
+        .find(|(_, status)| status == "Leader");
+    let leader = Vec::from_iter(leader.iter().map(|(node, _)| node));
+    Ok(Some(
+        match call(
+            client
+                .backup_schedules()
+                .try_bucket(v1::TryBucketRequest {}),
+        )
+        .await
+        {
+            Ok(_) => Subject::Bucket.passed(
+                &leader,
+                "the leader can write, read, list and remove backups",
+            ),
+            Err(error) => {
+                let advice = Advice::new(
+                    "the bucket is missing or unreachable, or the managers lack a permission",
+                    "compare the bucket and the managers' policy with docs/backup-storage.md",
+                );
+                Subject::Bucket.failed(&leader, error.to_string(), advice)
+            }
+        },
+    ))
+}
