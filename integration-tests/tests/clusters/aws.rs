@@ -10,5 +10,6 @@ mod moto;
 mod refresh;
 mod roles;
 mod scaling;
+mod selftest;
 mod trust;
 mod volumes;

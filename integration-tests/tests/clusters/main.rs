@@ -31,6 +31,7 @@ mod package;
 mod proxy_protocol;
 mod recovery;
 mod routes;
+mod selftest;
 mod six_nodes;
 mod stacks;
 mod swarm;
