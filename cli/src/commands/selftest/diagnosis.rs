@@ -42,15 +42,14 @@ pub(super) fn judge(paths: &[PathEvidence<'_>], udp: PublicUdp) -> Vec<Check> {
         let back = paths
             .iter()
             .find(|other| (&other.from.id, &other.to.id) == (&path.to.id, &path.from.id));
-        let cut = cut(path, back);
-        match &cut {
+        match cut(path, back) {
             Some(advice) => {
-                checks.push(Subject::Ports.failed(&ends(path), "no port answers", advice.clone()))
+                checks.push(Subject::Ports.failed(&ends(path), "no port answers", advice))
             }
             None => checks.extend(ports(path)),
         }
         checks.extend(mtu(path).into_iter().chain(forwarding(path)));
-        checks.extend(payloads(path, cut.as_ref(), udp));
+        checks.extend(payloads(path, back, udp));
     }
     checks
 }
@@ -219,7 +218,11 @@ fn forwarding(path: &PathEvidence<'_>) -> Option<Check> {
     })
 }
 
-fn payloads(path: &PathEvidence<'_>, cut: Option<&Advice>, udp: PublicUdp) -> Vec<Check> {
+fn payloads(
+    path: &PathEvidence<'_>,
+    back: Option<&PathEvidence<'_>>,
+    udp: PublicUdp,
+) -> Vec<Check> {
     let kinds = [
         (
             Trial::ProxyTcp,
@@ -277,7 +280,7 @@ fn payloads(path: &PathEvidence<'_>, cut: Option<&Advice>, udp: PublicUdp) -> Ve
                     status,
                     &ends(path),
                     found(fault),
-                    cut.cloned().unwrap_or_else(|| explain(path, trial, fault)),
+                    cut(path, back).unwrap_or_else(|| explain(path, back, trial, fault)),
                 )
             }
         })
@@ -285,7 +288,12 @@ fn payloads(path: &PathEvidence<'_>, cut: Option<&Advice>, udp: PublicUdp) -> Ve
     checks.collect()
 }
 
-fn explain(path: &PathEvidence<'_>, trial: Trial, failure: &Fault) -> Advice {
+fn explain(
+    path: &PathEvidence<'_>,
+    back: Option<&PathEvidence<'_>>,
+    trial: Trial,
+    failure: &Fault,
+) -> Advice {
     let [from, to] = names(path);
     if failure.kind == FaultKind::WrongAnswer {
         return Advice::new(
@@ -307,6 +315,18 @@ fn explain(path: &PathEvidence<'_>, trial: Trial, failure: &Fault) -> Advice {
     if trial == Trial::ProxyUdp && !has_small_mtu {
         let ports = format!("UDP {}", task_ports(path.to));
         return match failure.passed_bytes {
+            0 if path.works(Trial::TaskPort) == Some(false)
+                && path.works(Trial::ProbePort) == Some(true) =>
+            {
+                Advice::new(
+                    format!(
+                        "the firewall of {to} drops packets that are forwarded to its containers, so published UDP ports cannot work"
+                    ),
+                    format!(
+                        "accept {ports} in the chains FORWARD and DOCKER-USER, or the nftables hook `forward`, on {to}"
+                    ),
+                )
+            }
             0 => Advice::new(
                 format!(
                     "{ports} is closed from {from} to {to}, so published UDP ports cannot work"
@@ -322,8 +342,13 @@ fn explain(path: &PathEvidence<'_>, trial: Trial, failure: &Fault) -> Advice {
     if has_small_mtu || is_too_large(failure) {
         return drops_large_packets(path);
     }
+    // The answers to datagrams take a connection of the other host.
+    let way_back = back.filter(|_| trial == Trial::RelayUdp);
+    let of_answers =
+        way_back.and_then(|back| cut(back, Some(path)).or_else(|| closed(back, Trial::RelayPort)));
     let needs_relay = trial != Trial::ProxyTcp || path.works(Trial::TaskPort) == Some(false);
     closed(path, Trial::RelayPort)
         .filter(|_| needs_relay)
+        .or(of_answers)
         .unwrap_or_else(Advice::unexplained)
 }

@@ -172,6 +172,35 @@ fn each_fault_of_a_path_has_its_cause() {
 }
 
 #[test]
+fn relayed_datagrams_also_need_the_way_back() {
+    let (one, two) = (&node(1), &node(2));
+    let paths = [
+        PathEvidence {
+            from: one,
+            to: two,
+            outcomes: outcomes(&[RelayUdp], &timeout(0)),
+        },
+        PathEvidence {
+            from: two,
+            to: one,
+            outcomes: outcomes(&[RelayPort], &timeout(0)),
+        },
+    ];
+    let checks = diagnosis::judge(&paths, PublicUdp::Unused);
+    let failed = checks
+        .iter()
+        .find(|check| check.status == Status::Failed)
+        .unwrap();
+    assert_eq!(failed.subject, Subject::RelayUdp);
+    assert!(
+        failed
+            .advice
+            .cause
+            .starts_with("TCP 2374 is closed from host2 to host1")
+    );
+}
+
+#[test]
 fn closed_udp_ports_fail_if_a_service_needs_them() {
     let path = PathEvidence {
         from: &node(1),

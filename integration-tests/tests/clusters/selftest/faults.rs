@@ -45,12 +45,16 @@ fn each_closed_port_is_named_with_its_hosts() -> Result<()> {
     report.has("passed proxy-tcp host2 host3", "");
     report.has("failed ports host3 host1", "TCP 2374 is closed");
     report.has("warning proxy-udp host2 host1", "UDP 20000-29999 is closed");
-    let others = report.others();
+    report.has(
+        "failed relay-udp host1 host3",
+        "TCP 2374 is closed from host3 to host1",
+    );
+    report.has("passed relay-tcp host1 host3", "");
     assert!(
-        !others
+        !report
+            .others()
             .iter()
-            .any(|result| result.ends_with("host1 host3") || result.ends_with("host3 host2")),
-        "{others:?}"
+            .any(|result| result.ends_with("host3 host2"))
     );
     assert_eq!(report.code, Some(1));
     Ok(())
