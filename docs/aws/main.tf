@@ -166,8 +166,9 @@ data "aws_ec2_instance_type" "host" {
   instance_type = var.instance_type
 }
 
+# `kernel-default` would become a newer kernel every year. `make test-machines` runs this version.
 data "aws_ssm_parameter" "image" {
-  name = "/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-${local.architecture}"
+  name = "/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-6.12-${local.architecture}"
 }
 
 resource "aws_launch_template" "host" {

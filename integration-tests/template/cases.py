@@ -155,11 +155,12 @@ class Cases(unittest.TestCase):
         second.build("aarch64", "small")
         self.assertRaisesRegex(Failed, "assigns no public addresses", second.plan)
         second.variables["host_subnets"] = subnets[2:]
-        second.apply()
+        self.assertEqual(second.apply()["vpc_ranges"], ["10.1.0.0/16"])
         self.check_settled(second)
         name = "swarmlet-prod-eu"
+        self.assertEqual(size(name), (1, 1, 2))
         self.assertCountEqual(groups()[name]["VPCZoneIdentifier"].split(","), subnets[2:])
-        image = aws("ssm").get_parameter(Name="/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-arm64")
+        image = aws("ssm").get_parameter(Name="/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-6.12-arm64")
         self.assertEqual(launch_data("prod-eu")["ImageId"], image["Parameter"]["Value"])
         self.assertEqual(resources(name, "s3:PutObject"), {"arn:aws:s3:::my-prod-data/prod-eu/*"})
         self.assertEqual(resources(name, "sts:AssumeRole"), {f"arn:aws:iam::{ACCOUNT}:role/{name}-task-*"})
