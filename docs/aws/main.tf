@@ -215,16 +215,17 @@ resource "aws_launch_template" "host" {
   }
 }
 
+# The group is created empty. If its creation fails or is interrupted, Terraform marks it as tainted, and the next `apply`
+# replaces it with all its hosts. `prevent_destroy` would stop that, but also `terraform destroy`.
 # The desired capacity is not set, because swarmlet may change it.
 resource "aws_autoscaling_group" "hosts" {
   name                = local.name
-  min_size            = var.min_size
-  max_size            = var.max_size
+  min_size            = 0
+  max_size            = 0
   vpc_zone_identifier = local.host_subnets
   target_group_arns   = [aws_lb_target_group.hosts.arn]
 
-  # A host that restores the cluster may need all the time of its launch hook.
-  wait_for_capacity_timeout = "60m"
+  wait_for_capacity_timeout = "0"
 
   # Otherwise a host that waits in its launch hook could make `terraform destroy` time out.
   force_delete = true
@@ -265,6 +266,10 @@ resource "aws_autoscaling_group" "hosts" {
     aws_iam_role_policy.optional,
     terraform_data.storage,
   ]
+
+  lifecycle {
+    ignore_changes = [min_size, max_size]
+  }
 }
 
 # swarmlet completes only the termination hook with this name.
@@ -274,4 +279,27 @@ resource "aws_autoscaling_lifecycle_hook" "drain" {
   lifecycle_transition   = "autoscaling:EC2_INSTANCE_TERMINATING"
   heartbeat_timeout      = 300
   default_result         = "CONTINUE"
+}
+
+# Hosts start only once the group and its hooks are complete. If this step fails, the next `apply` only repeats it.
+resource "terraform_data" "start_hosts" {
+  triggers_replace = {
+    ACCOUNT = local.account
+    REGION  = local.region
+    GROUP   = aws_autoscaling_group.hosts.name
+    MIN     = var.min_size
+    MAX     = var.max_size
+    TYPE    = var.instance_type
+    VCPUS   = data.aws_ec2_instance_type.host.default_vcpus
+    # A new group with the same name is empty again.
+    ARN = aws_autoscaling_group.hosts.arn
+  }
+
+  provisioner "local-exec" {
+    command     = "sh start-hosts.sh"
+    working_dir = path.module
+    environment = self.triggers_replace
+  }
+
+  depends_on = [aws_autoscaling_lifecycle_hook.drain]
 }

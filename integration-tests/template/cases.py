@@ -9,7 +9,7 @@ import uuid
 from pathlib import Path
 from typing import Any
 
-from stage import ACCOUNT, REPOSITORY, Failed, Host, Template, aws, launch_data, reset_moto, run, start_moto
+from stage import ACCOUNT, REPOSITORY, Failed, Host, Template, aws, aws_cli, launch_data, reset_moto, run, stand_ins, start_moto
 
 BUCKET = f"swarmlet-prod-{ACCOUNT}-eu-west-1"
 KEY, ALIAS = "/swarmlet/prod/backup-key", "alias/swarmlet-prod"
@@ -43,6 +43,16 @@ def listeners() -> dict[int, str]:
 def groups() -> dict[str, Any]:
     found = aws("autoscaling").describe_auto_scaling_groups()["AutoScalingGroups"]
     return {each["AutoScalingGroupName"]: each for each in found}
+
+
+def size(group: str) -> tuple[int, int, int]:
+    """The minimum, the number of hosts and the maximum."""
+    found = groups()[group]
+    return found["MinSize"], len(found["Instances"]), found["MaxSize"]
+
+
+def instances() -> set[str]:
+    return {each["InstanceId"] for each in groups()["swarmlet-prod"]["Instances"]}
 
 
 def resources(role: str, action: str) -> set[str]:
@@ -183,6 +193,30 @@ class Cases(unittest.TestCase):
         first.apply()
         self.assertEqual(listeners(), {80: "forward"})
 
+    def test_a_failed_apply_costs_no_host(self) -> None:
+        template = Template(release=RELEASE)
+        with stand_ins(aws=aws_cli({"get-service-quota": "echo 5.0"})):
+            error = "may run 5 vCPUs in eu-west-1, but 3 hosts of the type t3.small need 6: .* --desired-value 20`"
+            self.assertRaisesRegex(Failed, error, template.apply)
+        self.assertEqual(size("swarmlet-prod"), (0, 0, 0))
+        hooks = aws("autoscaling").describe_lifecycle_hooks(AutoScalingGroupName="swarmlet-prod")["LifecycleHooks"]
+        self.assertCountEqual([each["LifecycleHookName"] for each in hooks], ["swarmlet-join", "swarmlet"])
+
+        late = {"describe-auto-scaling-groups": "echo 2", "describe-scaling-activities": "echo Authentication Failure"}
+        with stand_ins(aws=aws_cli(late | {"get-service-quota": "echo 6.0"}), sleep=""):
+            error = "WARNING: .* need 20.* after an hour, 2 of 3 hosts have joined; the last failed launch: Authentication Failure"
+            self.assertRaisesRegex(Failed, error, template.apply)
+        started = instances()
+        self.assertEqual(len(started), 3)
+        self.assertEqual(template.plan(), {"terraform_data.start_hosts": ["delete", "create"]})
+
+        with stand_ins(aws=aws_cli(late | {"get-service-quota": "echo 32.0"})):
+            template.interrupt_apply_at("2 of 3 hosts have joined")
+        self.assertEqual(template.plan(), {"terraform_data.start_hosts": ["delete", "create"]})
+        template.variables["max_size"] = 4
+        template.apply()
+        self.assertEqual((instances(), size("swarmlet-prod")), (started, (3, 3, 4)))
+
     def test_mistakes_fail_the_plan(self) -> None:
         template = Template()
         for variables, error in [
@@ -210,11 +244,13 @@ class Cases(unittest.TestCase):
         if bucket:
             create_bucket(bucket)
             self.back_up(bucket)
+        started = instances()
         template.check_out()
         deleted = {address: actions for address, actions in template.plan().items() if "delete" in actions}
         self.assertEqual(deleted, {"aws_iam_role_policy_attachment.ssm_agent": ["delete"]}, template.planned)
         template.apply()
         self.check_settled(template)
+        self.assertEqual((instances(), size("swarmlet-prod")), (started, (3, 3, 9)))
         self.assertEqual(Host("prod").boot()[-1], join("prod", bucket or BUCKET))
         if bucket:
             template.destroy()

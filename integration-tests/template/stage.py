@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -12,6 +13,7 @@ import time
 import urllib.request
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import boto3
 
@@ -61,6 +63,25 @@ def run(*command: str | Path, **options: Any) -> str:
     return str(done.stdout)
 
 
+def write_scripts(directory: Path, scripts: dict[str, str]) -> None:
+    for program, script in scripts.items():
+        (directory / program).write_text(f"#!/bin/sh\n{script}\n")
+        (directory / program).chmod(0o755)
+
+
+def stand_ins(**scripts: str) -> Any:
+    """A context in which these scripts replace the programs of the same names."""
+    directory = Path(tempfile.mkdtemp())
+    write_scripts(directory, scripts)
+    return mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}")
+
+
+def aws_cli(commands: dict[str, str]) -> str:
+    """A script that answers some commands itself. moto has no quotas for EC2, and its launches never fail."""
+    cases = "".join(f"{command}) {script} ;; " for command, script in commands.items())
+    return f'case $2 in {cases}*) exec {shutil.which("aws")} "$@" ;; esac'
+
+
 class Template:
     """A copy of docs/aws with a separate state."""
 
@@ -103,10 +124,18 @@ class Template:
         (self.directory / "terraform.tfvars.json").write_text(json.dumps(self.variables))
         return run(os.environ["TERRAFORM"], command, "-no-color", *arguments, cwd=self.directory)
 
-    def apply(self) -> dict[str, str]:
+    def apply(self) -> dict[str, Any]:
         """Returns the outputs."""
         self.run("apply", "-auto-approve")
         return {name: output["value"] for name, output in json.loads(self.run("output", "-json")).items()}
+
+    def interrupt_apply_at(self, text: str) -> None:
+        """Presses Ctrl-C when `apply` prints this text."""
+        command = [os.environ["TERRAFORM"], "apply", "-no-color", "-auto-approve"]
+        with subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            assert process.stdout and any(text in line for line in process.stdout), f"apply has not printed {text}"
+            process.send_signal(signal.SIGINT)
+            process.communicate(timeout=120)
 
     def destroy(self) -> None:
         self.run("destroy", "-auto-approve")
@@ -144,7 +173,7 @@ class Host:
         self.root = root = Path(tempfile.mkdtemp())
         record = f'echo "${{0##*/}} $*" >>{root}/calls'
         fail_once = '[ -e "$0.failed" ] || { touch "$0.failed"; exit 1; }'
-        stand_ins = {
+        scripts = {
             "aws": f'{fail_once}; exec {shutil.which("aws")} "$@"',
             "curl": f'{fail_once}; cp {root}/systemctl "$3"',
             "dnf": f"{fail_once}; {record}",
@@ -153,9 +182,7 @@ class Host:
             "chmod": f'install {root}/swarmlet "$2"',
             "systemctl": record, "ln": record, "sleep": "",
         }
-        for program, script in stand_ins.items():
-            (root / program).write_text(f"#!/bin/sh\n{script}\n")
-            (root / program).chmod(0o755)
+        write_scripts(root, scripts)
         script = base64.b64decode(launch_data(name)["UserData"]).decode()
         (root / "user-data").write_text(script.replace("/etc/docker", str(root)))
         run("shellcheck", root / "user-data")
