@@ -7,6 +7,11 @@ output "host" {
   value       = "aws://${var.name}"
 }
 
+output "vpc_ranges" {
+  description = "The value for `x-trust-proxy`: the load balancer connects from these networks."
+  value       = data.aws_vpc.cluster.cidr_block_associations[*].cidr_block
+}
+
 output "backups" {
   value = local.backups
 }
