@@ -21,8 +21,9 @@ install -D -m 755 "%{binary}" %{buildroot}/usr/bin/swarmlet
 install -D -m 644 -t %{buildroot}/usr/lib/systemd/system packaging/swarmlet.service
 install -D -m 644 -t %{buildroot}/usr/lib/systemd/system/swarmlet-lb-.service.d packaging/swarmlet-lb.conf
 install -D -m 644 -t %{buildroot}/etc/swarmlet packaging/swarmlet.env
-install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet README.md CHANGELOG.md LICENSE
+install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet README.md CHANGELOG.md SECURITY.md LICENSE
 install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet/docs docs/*.md
+packaging/man/install %{buildroot}
 
 %files
 /usr/bin/swarmlet
@@ -31,6 +32,7 @@ install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet/docs docs/*.md
 %dir /etc/swarmlet
 %config(noreplace) /etc/swarmlet/swarmlet.env
 %doc /usr/share/doc/swarmlet
+%doc /usr/share/man/man1/swarmlet*.1.gz
 
 %post
 # $1 is the number of installed versions: 1 at the first installation, 2 during an upgrade.

@@ -122,7 +122,7 @@ fn below(group: Command, path: &str) -> Command {
 }
 
 /// The example of a command such as `service ls`.
-fn example(path: &str) -> Option<String> {
+pub(super) fn example(path: &str) -> Option<String> {
     let (_, arguments) = EXAMPLES.iter().find(|(command, _)| *command == path)?;
     Some(format!("swarmlet {path} {arguments}").trim_end().to_owned())
 }

@@ -2,6 +2,8 @@
 //!
 //! `UPDATE_GOLDEN=1` writes the page.
 
+mod man;
+
 use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory};
@@ -204,7 +206,8 @@ fn flags(command: &Command) -> Vec<Flag> {
     flags
 }
 
-fn flag(flag: &Arg) -> Option<Flag> {
+/// A flag as it is typed, such as `-p, --publish PORT`. A positional argument has none.
+fn syntax(flag: &Arg) -> Option<String> {
     let long = flag.get_long()?;
     let short = flag.get_short().map(|short| format!("-{short}, "));
     let takes_value = flag.get_action().takes_values();
@@ -213,19 +216,30 @@ fn flag(flag: &Arg) -> Option<Flag> {
         true => format!("[={}]", value(flag)),
         false => format!(" {}", value(flag)),
     };
+    Some(format!("{}--{long}{value}", short.unwrap_or_default()))
+}
+
+/// The default and the variable of a flag, which follow its help.
+fn notes(flag: &Arg) -> String {
+    let mut notes = String::new();
+    if let (true, [default]) = (flag.get_action().takes_values(), flag.get_default_values()) {
+        write!(notes, " [default: {}]", default.display()).unwrap();
+    }
+    if let Some(variable) = flag.get_env() {
+        write!(notes, " (`{}`)", variable.display()).unwrap();
+    }
+    notes
+}
+
+fn flag(flag: &Arg) -> Option<Flag> {
+    let long = flag.get_long()?;
     let help = flag
         .get_long_help()
         .or(flag.get_help())
         .unwrap()
         .to_string();
-    let mut help = escaped(&help.replace(".\n\n", ". ").replace("\n\n", ". "));
-    if let (true, [default]) = (takes_value, flag.get_default_values()) {
-        write!(help, " [default: {}]", default.display()).unwrap();
-    }
-    if let Some(variable) = flag.get_env() {
-        write!(help, " (`{}`)", variable.display()).unwrap();
-    }
-    let syntax = format!("`{}--{long}{value}`", short.unwrap_or_default());
+    let help = escaped(&help.replace(".\n\n", ". ").replace("\n\n", ". ")) + &notes(flag);
+    let syntax = format!("`{}`", syntax(flag)?);
     let [syntax, help] = [syntax, help].map(|cell| cell.replace('|', "\\|"));
     Some(Flag {
         name: format!("`--{long}`"),

@@ -61,6 +61,7 @@ fn check_files(machine: &Machine) {
         ("/etc/swarmlet/swarmlet.env", "644 root:root"),
         ("/usr/share/doc/swarmlet/README.md", "644 root:root"),
         ("/usr/share/doc/swarmlet/copyright", "644 root:root"),
+        ("/usr/share/man/man1/swarmlet-node-ls.1.gz", "644 root:root"),
         ("/var/lib/swarmlet", "700 root:root"),
         ("/run/swarmlet/swarmlet.sock", "660 root:root"),
     ];

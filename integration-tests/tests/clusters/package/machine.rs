@@ -235,7 +235,7 @@ impl<'a> Machine<'a> {
     /// What of swarmlet is in the places where an installation puts things.
     pub(crate) fn remains(&self) -> Result<Vec<String>> {
         let line = "find /etc /usr/bin /usr/local/bin /usr/lib/systemd /usr/share/doc \
-             /usr/share/lintian /var/lib/swarmlet /var/lib/systemd /run \
+             /usr/share/lintian /usr/share/man /var/lib/swarmlet /var/lib/systemd /run \
              -name '*swarmlet*' 2>/dev/null || true";
         Ok(self.done(line)?.lines().map(str::to_owned).collect())
     }

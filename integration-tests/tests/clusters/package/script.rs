@@ -84,6 +84,7 @@ fn a_host_gets_a_package(machine: &Machine, docker: &str) -> Result<()> {
     machine.daemon_answers()?;
     machine.done("test ! -e /tmp/docker; systemctl is-enabled swarmlet")?;
     let daemon = machine.daemon()?;
+    machine.done("zcat /usr/share/man/man1/swarmlet.1.gz | grep '^.TH swarmlet 1'")?;
 
     let said = machine.done(&install("1.0.0", "--docker 2>&1"))?;
     ensure!(!said.contains("Downloading"), "{said}");
