@@ -48,6 +48,25 @@ release: ## Builds programs, packages, install.sh and checksums in target/dist, 
 	done
 	packaging/release/assemble '$(DIST)' $(VERSION) '$(ADDRESS)'
 
+# For the workflows in .github. The tag is in the variable TAG.
+.PHONY: release-prerequisites check-tag publish prepare-github check-workflows test-share
+release-prerequisites:
+	integration-tests/install-packages build-essential crossbuild-essential-$(if $(filter aarch64-%,$(TRIPLE)),amd64,arm64) python3-venv rpm
+
+check-tag:
+	packaging/release/publish check $(VERSION)
+
+publish:
+	packaging/release/publish upload $(VERSION) '$(DIST)'
+
+prepare-github:
+	.ci/prepare-github
+
+# Not part of `make check`, which needs no micromamba.
+test-long: check-workflows
+check-workflows: ## Lints GitHub's workflows; needs actionlint or micromamba.
+	.ci/check-workflows
+
 top-picture: ## Makes docs/top.svg from `swarmlet top` on a cluster on this machine; needs tmux and Python.
 	$(BUILD) --bins
 	docs/top-picture/capture $(DEBUG)/swarmlet >$(TARGET_DIR)/top.ansi
@@ -218,10 +237,18 @@ test-crates:
 test-slow:
 	$(RUN) --lib $(patsubst %,--test %,$(filter-out simulated,$(SCENARIO_TESTS) $(CRATE_TESTS))) -- ::slow_ --test-threads=2
 
+# Every SHARES-th module of the long tests on hosts, so that all of them run within that many days.
+SHARES = 4
+SHARE_OF_MODULES = $(TEST) -q $(HOST_TESTS:%=--test %) -- --list $(TOUR:%=--skip %) | \
+	sed -n 's/::[^:]*: test$$/::/p' | sort -u | awk '(NR + $(SHARE)) % $(SHARES) == 0'
+
+test-share: ## `make test-long` with today's quarter of its tests on hosts. SHARE=0 to 3 chooses one.
+	+$(MAKE) --no-print-directory test-long SHARE=$(or $(SHARE),$(shell echo $$(($$(date +%s) / 86400 % $(SHARES)))))
+
 # One of them uses the traffic generator of the benchmarks.
 test-other-hosts:
 	$(CARGO) build --workspace --locked --bin bench
-	$(RUN_AS_ROOT) $(HOST_TESTS:%=--test %) -- $(TOUR:%=--skip %) --test-threads=$(HOST_THREADS)
+	$(RUN_AS_ROOT) $(HOST_TESTS:%=--test %) -- $(if $(SHARE),$$($(SHARE_OF_MODULES))) $(TOUR:%=--skip %) --test-threads=$(HOST_THREADS)
 
 # Unit tests of the benchmarks and of other programs. They would make the build of `make test` longer.
 test-programs:
