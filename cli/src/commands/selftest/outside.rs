@@ -189,7 +189,7 @@ pub(super) async fn bucket(client: &Client, nodes: &[Node]) -> Result<Option<Che
         .nodes()
         .await?
         .into_iter()
-        .find(|(_, status)| status == "Leader");
+        .find(|(_, status)| status == "leader");
     let leader = Vec::from_iter(leader.iter().map(|(node, _)| node));
     Ok(Some(
         match call(
