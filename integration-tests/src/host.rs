@@ -485,6 +485,11 @@ impl Host {
         self.restart_engine()?;
         self.remove_all(&["ps", "--all", "--quiet"], &["rm", "--force", "--volumes"])?;
         self.remove_all(&["volume", "ls", "--quiet"], &["volume", "rm", "--force"])?;
+        // Each self-test makes an image, and only the node's record knows that it must go.
+        self.remove_all(
+            &["images", "--quiet", "swarmlet.local/selftest"],
+            &["rmi", "--force"],
+        )?;
         let networks = ["network", "ls", "--quiet", "--filter", "type=custom"];
         self.remove_all(&networks, &["network", "rm"])?;
         remove_if_there(fs::remove_dir_all(self.data_directory()))?;

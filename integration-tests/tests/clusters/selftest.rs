@@ -86,8 +86,9 @@ fn summary(check: &Value) -> String {
 
 /// A cluster whose hosts have a name server, which knows the name that the self-test asks for.
 struct Tested {
-    cluster: Cluster,
+    // First, so that its port is free before the next test gets the hosts.
     _names: NameServer,
+    cluster: Cluster,
 }
 
 impl Tested {

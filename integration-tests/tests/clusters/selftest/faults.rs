@@ -2,10 +2,10 @@
 //! not blamed for it.
 
 use anyhow::Result;
-use swarmlet_integration_tests::{CLIENT, Host};
+use swarmlet_integration_tests::{CLIENT, Host, wait_until};
 
 use super::{Report, Tested};
-use crate::cluster::script;
+use crate::cluster::{LATER, script};
 
 /// Adds a rule that the reset of the host removes. It comes before the engine's address translation.
 fn plant(host: &Host, hook: &str, rule: &str) -> Result<()> {
@@ -112,16 +112,16 @@ fn large_packets_from_the_manager_and_a_stopped_daemon_are_named() -> Result<()>
     let tested = Tested::start(3, 1)?;
     let [one, two, three] = tested.hosts();
     tested.cluster.kill_daemon(two)?;
+    wait_until(LATER, "a silent daemon", || {
+        Ok(script(one, "s node ls")?
+            .contains("does not report")
+            .then_some(()))
+    })?;
     plant(
         three,
         "prerouting",
         &format!("ip saddr {} meta length > 1400 drop", one.address()),
     )?;
-    swarmlet_integration_tests::wait_until(crate::cluster::LATER, "a silent daemon", || {
-        Ok(script(one, "s node ls")?
-            .contains("does not report")
-            .then_some(()))
-    })?;
     let report = Report::run(one, &[])?;
     report.has("failed hosts host2", "does not report");
     report.has("failed mtu host1 host3", "drops large packets");
