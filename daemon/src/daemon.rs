@@ -93,12 +93,13 @@ impl Daemon {
 
     /// Locks the node once the daemon has restored it, if there is one on disk.
     pub(crate) async fn settled(&self) -> Result<MutexGuard<'_, Option<Node>>, Status> {
-        if let Phase::Starting = self.views.settled(START).await {
-            return Err(Status::unavailable(
+        match self.views.settled(START).await {
+            Phase::Starting => Err(Status::unavailable(
                 "the daemon is starting its node: try again in a moment",
-            ));
+            )),
+            Phase::Waiting(reason) => Err(Status::unavailable(reason)),
+            _ => Ok(self.node.lock().await),
         }
-        Ok(self.node.lock().await)
     }
 
     /// Locks the place of a new node.
@@ -147,6 +148,13 @@ impl Daemon {
 
     /// Removes this node from its cluster. Returns the local volumes of its tasks.
     pub(crate) async fn leave(&self, how: Leaving) -> Result<Vec<String>, Status> {
+        if how == Leaving::Forced {
+            let ended = self.end_wait(|record| {
+                record.leaving = Some(how);
+                Ok(())
+            });
+            ended.await.map_err(|error| refused(&error))?;
+        }
         let mut node = self.settled().await?;
         let Some(leaving) = node.as_ref() else {
             return Err(Status::failed_precondition(INACTIVE));

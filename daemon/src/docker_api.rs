@@ -69,7 +69,7 @@ fn membership(phase: &Phase) -> Membership {
         .map(|status| status.message().to_owned());
     match phase {
         // Calls wait at the gate.
-        Phase::Starting => Membership {
+        Phase::Starting | Phase::Waiting(_) => Membership {
             state: "pending",
             ..Membership::default()
         },

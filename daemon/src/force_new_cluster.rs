@@ -40,6 +40,15 @@ const WORKER: &str = "This node is a worker, which has no copy of the swarm's st
 impl Daemon {
     /// Makes this node the only manager of its cluster and keeps its state.
     pub(crate) async fn go_on_alone(&self, requested: String) -> Result<v1::InitResponse, Status> {
+        if !requested.is_empty() {
+            let ended = self.end_wait(|record| {
+                record.raft_id.context(WORKER)?;
+                record.advertise = advertise(&requested, self.settings.stored.listen, None)?;
+                record.external = !is_own(record.advertise.ip());
+                Ok(())
+            });
+            ended.await.map_err(|error| refused(&error))?;
+        }
         let mut node = self.settled().await?;
         let Some(active) = node.as_ref().map(Node::view) else {
             return Err(Status::failed_precondition(INACTIVE));

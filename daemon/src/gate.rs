@@ -109,6 +109,7 @@ pub(crate) fn manager(phase: &Phase) -> Result<tonic::service::Routes, Status> {
             (None, None) => Err(Status::failed_precondition(WORKER)),
         },
         Phase::Inactive | Phase::Ending => Err(Status::failed_precondition(INACTIVE)),
+        Phase::Waiting(reason) => Err(Status::unavailable(reason)),
         Phase::Starting => Err(Status::unavailable(
             "the daemon is starting its node: try again in a moment",
         )),

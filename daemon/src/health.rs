@@ -68,6 +68,7 @@ pub(crate) fn health(views: &Views) -> Result<(), Vec<String>> {
     let Some(active) = phase.active() else {
         return Err(vec![match phase {
             Phase::Starting => "the node is starting".to_owned(),
+            Phase::Waiting(_) => "the node waits for its address".to_owned(),
             _ => "the node is not part of a swarm".to_owned(),
         }]);
     };

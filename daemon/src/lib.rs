@@ -44,11 +44,11 @@ pub mod supervisor;
 mod sysctl;
 mod view;
 
-pub use advertise::{advertise, is_own};
+pub use advertise::{advertise, exposure, is_own};
 pub use daemon::{ACTIVE, Mode};
 pub use kernel_path::has_kernel_path;
 pub use layout::{DEFAULT_DATA_DIR, Layout};
 pub use network::supports_networks;
-pub use record::{Leaving, NodeRecord, StoredRuntime, StoredSettings};
+pub use record::{Interface, Leaving, NodeRecord, StoredRuntime, StoredSettings};
 pub use run::run;
 pub use settings::{Settings, address, generic_resources};

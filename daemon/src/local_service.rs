@@ -78,6 +78,9 @@ impl Local for LocalService {
         _: Request<v1::DiagnoseRequest>,
     ) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let phase = self.daemon.views.now();
+        if let Some(reason) = phase.waits_for() {
+            return Err(Status::unavailable(reason));
+        }
         let Some(active) = phase.active() else {
             return Err(Status::failed_precondition(INACTIVE));
         };

@@ -19,6 +19,9 @@ pub struct NodeRecord {
     /// Whether the advertised address belongs to NAT: no interface of the machine had it when the
     /// node joined.
     pub external: bool,
+    /// Where the advertised address was at the last start. Absent behind NAT, and in files of older versions.
+    #[serde(default)]
+    pub interface: Option<Interface>,
     /// The Raft id, if the node is a manager.
     pub raft_id: Option<u64>,
     /// Whether the node has been a voter with this Raft id, so that its log must exist.
@@ -36,6 +39,15 @@ pub struct NodeRecord {
     pub runtime: StoredRuntime,
     /// The settings of the node's daemon or, if none runs, of the last one.
     pub settings: StoredSettings,
+}
+
+/// A network interface of the machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interface {
+    /// Such as `eth0`.
+    pub name: String,
+    /// All its addresses, to tell a replacement from an address that it has always had.
+    pub addresses: Vec<IpAddr>,
 }
 
 impl NodeRecord {
@@ -165,6 +177,7 @@ pub(crate) fn sample() -> NodeRecord {
     NodeRecord {
         advertise: "10.0.0.1:2377".parse().unwrap(),
         external: false,
+        interface: None,
         raft_id: Some(1),
         votes: true,
         incarnation: 0,

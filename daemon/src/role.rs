@@ -223,6 +223,7 @@ mod tests {
         NodeRecord {
             advertise: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
             external: false,
+            interface: None,
             aws_cluster: None,
             raft_id,
             votes,

@@ -128,6 +128,7 @@ fn socket_failed(error: ServeError) -> anyhow::Error {
 async fn live(daemon: &Arc<Daemon>) -> Result<()> {
     if let Some(record) = daemon.layout.load()? {
         let leaving = record.leaving;
+        let record = daemon.await_address().await?;
         let mut node = daemon.node.lock().await;
         let restored = daemon.restore(record, None).await?;
         daemon.views.show(restored.view());

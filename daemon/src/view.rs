@@ -28,6 +28,8 @@ pub(crate) enum Phase {
     Inactive,
     /// The daemon is creating its node, or restoring the node on disk.
     Starting,
+    /// The machine lacks the address of the node on disk. The text says so, with the remedies.
+    Waiting(String),
     /// The daemon runs a node of a cluster.
     Active(Active),
     /// The node has left its cluster, and the daemon is about to exit.
@@ -75,9 +77,17 @@ impl Phase {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Inactive => "inactive",
-            Self::Starting => "starting",
+            Self::Starting | Self::Waiting(_) => "starting",
             Self::Active(_) => "active",
             Self::Ending => "ending",
+        }
+    }
+
+    /// The address that the node lacks, as a sentence for the user.
+    pub(crate) fn waits_for(&self) -> Option<&str> {
+        match self {
+            Self::Waiting(reason) => Some(reason),
+            _ => None,
         }
     }
 

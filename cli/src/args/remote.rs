@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use swarmlet_core::model::Cidr;
 
 use crate::remote::SshHost;
 
@@ -21,6 +22,23 @@ pub(crate) struct UpArgs {
     /// Create a separate cluster, even if commands already use one
     #[arg(long)]
     pub(crate) new_cluster: bool,
+    /// Interface or network in which new hosts reach each other [default: that of the first host's SSH address]
+    #[arg(long, value_name = "INTERFACE|CIDR", value_parser = interface_or_network)]
+    pub(crate) advertise_addr: Option<String>,
+    /// IPv4 address pool for container networks, if the command creates the cluster [default: as for `init`]
+    #[arg(long, value_name = "CIDR", value_parser = crate::values::address_pool)]
+    pub(crate) default_addr_pool: Option<Cidr>,
+}
+
+/// The result is one word for a shell. An address becomes a network, so that no other host takes it for one of NAT.
+fn interface_or_network(text: &str) -> Result<String, &'static str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let is_name = text.starts_with(char::is_alphabetic) && text.chars().all(is_plain);
+    match text.parse::<Cidr>() {
+        Ok(network) => Ok(network.to_string()),
+        Err(_) if is_name => Ok(text.to_owned()),
+        Err(_) => Err("expected an interface or a network, such as eth1 or 10.0.0.0/24"),
+    }
 }
 
 /// `swarmlet down`.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use swarmlet_core::model::{Availability, ClusterSpec};
-use swarmlet_daemon::is_own;
 use swarmlet_daemon::resolve::check as check_address;
+use swarmlet_daemon::{exposure, is_own};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
@@ -59,7 +59,7 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
         return print_alone(&answer?);
     }
     let answer = undo_start(answer, started, &client, socket).await?;
-    warn_of_elsewhere(&answer.address);
+    warn_of_address(&answer.address);
     print(&format!(
         "Swarm initialized: current node ({}) is now a manager.\n\n\
          To add a worker to this swarm, run the following command:\n\n    \
@@ -72,8 +72,8 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
 }
 
 /// Warns about an --advertise-addr that is not an address of this machine. Otherwise a typing error
-/// would only show on the other nodes, as an unreachable host.
-fn warn_of_elsewhere(address: &str) {
+/// would only show on the other nodes, as an unreachable host. Also warns about a public address.
+fn warn_of_address(address: &str) {
     let Ok(address) = address.parse::<SocketAddr>() else {
         return;
     };
@@ -84,6 +84,9 @@ fn warn_of_elsewhere(address: &str) {
              with the correct --advertise-addr.",
             address.ip()
         );
+    }
+    if let Some((risk, remedy)) = exposure(address.ip()) {
+        eprintln!("WARNING: {risk}; {remedy}");
     }
 }
 
@@ -174,7 +177,7 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
     let answer = undo_start(answer, started, &client, socket).await?;
     // The node has joined, even if the daemon fails afterwards.
     if let Ok(info) = client.info().await {
-        warn_of_elsewhere(&info.address);
+        warn_of_address(&info.address);
     }
     print(&format!("This node joined a swarm as a {}.\n", answer.role))?;
     if answer.unheard {

@@ -87,7 +87,7 @@ doctor() {
     (
         set -a
         [ ! -r /etc/swarmlet/swarmlet.env ] || . /etc/swarmlet/swarmlet.env
-        "$program" doctor --format json
+        "$program" doctor --format json "$@"
     )
 }
 
@@ -97,7 +97,7 @@ install() {
     program=$own
 }
 
-# join TOKEN ADDRESS...
+# join TOKEN ARGUMENT...
 join() {
     token=$1
     shift
@@ -120,7 +120,7 @@ while read -r task words; do
         facts) facts ;;
         info) info ;;
         version) "$program" --version ;;
-        doctor) doctor ;;
+        doctor) doctor $words ;;
         engine) engine ;;
         install) install ;;
         start) systemctl start swarmlet ;;

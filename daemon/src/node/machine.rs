@@ -10,6 +10,7 @@ use swarmlet_agent::runtime::{self, Runtime};
 use swarmlet_core::model::{Resources, RuntimeKind};
 
 use crate::advertise::is_own;
+use crate::advertise::restart::interface_of;
 use crate::record::{NodeRecord, StoredRuntime};
 use crate::settings::{Settings, generic_resources};
 
@@ -57,6 +58,7 @@ pub(super) fn record(
     NodeRecord {
         advertise,
         external: !is_own(advertise.ip()),
+        interface: interface_of(advertise.ip()),
         raft_id: None,
         votes: false,
         incarnation: 0,

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::machine::facts;
 use super::manager::{listen, open_manager, serve_manager};
 use super::{Node, Parts, voter};
-use crate::advertise::after_restart;
+use crate::advertise::restart::interface_of;
 use crate::balancer::Balancer;
 use crate::layout::Layout;
 use crate::record::NodeRecord;
@@ -26,7 +26,7 @@ impl Node {
         let identity = Identity::load(&layout.certificates())?
             .context("the node's certificate is missing: restore it, or remove the node's data and join again")?;
         let record = NodeRecord {
-            advertise: after_restart(&record, settings.stored.listen),
+            interface: interface_of(record.advertise.ip()).or(record.interface),
             settings: settings.stored.clone(),
             ..record
         };

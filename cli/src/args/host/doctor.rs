@@ -28,14 +28,9 @@ pub(crate) struct DoctorArgs {
         help_heading = "Before joining"
     )]
     pub(crate) token_file: Option<PathBuf>,
-    /// Address to advertise with `join`: the manager checks the ports at this address [default: the
+    /// Address, interface or network to advertise; with --join, the manager checks the ports there [default: the
     /// address of --listen-addr, or the local address of the connection to the manager]
-    #[arg(
-        long,
-        value_name = "ADDRESS[:PORT]",
-        requires = "join",
-        help_heading = "Before joining"
-    )]
+    #[arg(long, value_name = "ADDRESS[:PORT]", help_heading = "Before joining")]
     pub(crate) advertise_addr: Option<String>,
     #[command(flatten)]
     pub(crate) daemon: DaemonFlags,
@@ -44,6 +39,8 @@ pub(crate) struct DoctorArgs {
 impl DoctorArgs {
     /// Whether the command line has flags that make sense only for the machine on which the command runs.
     pub(crate) fn is_for_this_machine(&self) -> bool {
-        !self.join.is_empty() || !self.daemon.command_line_to_environment().is_empty()
+        !self.join.is_empty()
+            || self.advertise_addr.is_some()
+            || !self.daemon.command_line_to_environment().is_empty()
     }
 }

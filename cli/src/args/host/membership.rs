@@ -11,7 +11,7 @@ use crate::args::node::AvailabilityArg;
 /// `swarmlet init`.
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
-    /// Address at which other nodes reach this node [default: the address of --listen-addr, or the
+    /// Address at which other nodes reach this node, or its interface or network [default: the address of --listen-addr, or the
     /// machine's only address]
     #[arg(
         long,
@@ -136,7 +136,7 @@ pub(crate) struct JoinArgs {
         help_heading = "AWS"
     )]
     pub(crate) wait_timeout: std::time::Duration,
-    /// Address at which other nodes reach this node [default: the address of --listen-addr, or the
+    /// Address at which other nodes reach this node, or its interface or network [default: the address of --listen-addr, or the
     /// local address of the connection to the manager]
     #[arg(
         long,

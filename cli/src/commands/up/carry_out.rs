@@ -10,10 +10,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Failures;
 use super::facts::Facts;
-use super::inspect::{Inspected, problems};
+use super::inspect::{Inspected, flag, problems};
 use super::plan::Change;
 use super::program::Delivery;
-use crate::args::NodeRoleArgs;
+use crate::args::{NodeRoleArgs, UpArgs};
 use crate::client::{Client, call};
 use crate::commands::role;
 use crate::remote::{Failure, SshHost, connect};
@@ -32,6 +32,7 @@ const AGAIN: &str = "solve this, then run the same command again";
 pub(super) struct Work<'a> {
     pub(super) host: Inspected<'a>,
     pub(super) change: Change,
+    pub(super) args: &'a UpArgs,
 }
 
 /// The result of all work.
@@ -75,9 +76,10 @@ async fn change_nodes<'a>(
     client: &mut Option<Client>,
 ) -> Result<(), Failures<'a>> {
     if let Some(first) = work.iter_mut().find(|one| one.change == Change::Create) {
-        let address = first.host.facts.advertised();
-        let address = address.map(|address| format!(" --advertise-addr {address}"));
-        let task = format!("init{}", address.unwrap_or_default());
+        let of_ssh = first.host.facts.advertised().map(|it| it.to_string());
+        let address = first.args.advertise_addr.clone().or(of_ssh);
+        let pool = flag("default-addr-pool", first.args.default_addr_pool);
+        let task = format!("init{}{pool}", flag("advertise-addr", address));
         first.run(&task, "created the cluster").await?;
         let host = first.host.host;
         let connected = connect(slice::from_ref(host)).await;
@@ -119,8 +121,13 @@ impl<'a> Work<'a> {
     async fn run(&mut self, task: &str, done: &str) -> Result<(), Failures<'a>> {
         let host = self.host.host;
         let result = self.host.session.done(task).await;
-        result.map_err(|failure| vec![(host, failure)])?;
+        let output = result.map_err(|failure| vec![(host, failure)])?;
         eprintln!("{host}: {done}");
+        // Other warnings, such as that of two managers, are outdated at the end of the command.
+        let warnings = output.lines().filter_map(|it| it.strip_prefix("WARNING: "));
+        for warning in warnings.filter(|it| it.contains("is a public address")) {
+            eprintln!("WARNING: {host}: {warning}");
+        }
         Ok(())
     }
 
@@ -160,7 +167,9 @@ impl<'a> Work<'a> {
         };
         let answer = call(client.control().join_token(request)).await;
         let answer = answer.map_err(|error| failed(self.host.host, &error.into()))?;
-        let task = format!("join {} {}", answer.token, answer.addresses.join(" "));
+        let address = flag("advertise-addr", self.args.advertise_addr.as_ref());
+        let (token, managers) = (answer.token, answer.addresses.join(" "));
+        let task = format!("join {token}{address} {managers}");
         self.run(&task, &format!("joined as a {role}")).await
     }
 

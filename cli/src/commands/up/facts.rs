@@ -112,7 +112,7 @@ impl Facts {
     }
 
     /// The address for `init`, which other nodes use. `None` if `init` must choose one: other nodes cannot use a
-    /// loopback address, and container networks need IPv4.
+    /// loopback address, and `init` prefers IPv4, which the kernel path needs.
     pub(super) fn advertised(&self) -> Option<IpAddr> {
         self.address
             .filter(|address| address.is_ipv4() && !address.is_loopback())

@@ -33,6 +33,7 @@ pub(super) async fn inspect<'a>(
     host: &'a SshHost,
     programs: &[Program],
     missing: MissingEngine,
+    advertise: Option<&str>,
 ) -> Result<Inspected<'a>, Vec<Failure>> {
     let one = |failure| vec![failure];
     let mut session = Session::start(host).map_err(one)?;
@@ -57,7 +58,8 @@ pub(super) async fn inspect<'a>(
     // The problems of a member are those of its whole cluster, such as a lost node that a new one is to replace.
     let mut needs_engine = false;
     if facts.member.is_none() {
-        let answer = session.run("doctor").await.map_err(one)?;
+        let task = format!("doctor{}", flag("advertise-addr", advertise));
+        let answer = session.run(&task).await.map_err(one)?;
         let mut problems = problems(&answer.text);
         needs_engine = settle_engine(&mut problems, &facts, missing);
         if !problems.is_empty() {
@@ -71,6 +73,11 @@ pub(super) async fn inspect<'a>(
         delivery,
         needs_engine,
     })
+}
+
+/// The words that a task needs for an optional flag.
+pub(super) fn flag(name: &str, value: Option<impl std::fmt::Display>) -> String {
+    value.map_or_else(String::new, |value| format!(" --{name} {value}"))
 }
 
 /// Removes the problem of a missing engine if `up` solves it, and returns whether it does.

@@ -110,6 +110,7 @@ pub(crate) async fn run(args: &UpArgs, target: &Target) -> Result<ExitCode> {
     let work = work.map(|(host, change)| Work {
         host,
         change: *change,
+        args,
     });
     let Done { client, failures } = carry_out(work.collect(), client).await;
     report(&failures);
@@ -158,7 +159,9 @@ async fn look<'a>(
         true => MissingEngine::Install,
         false => MissingEngine::Refuse,
     };
-    let inspected = join_all(hosts.iter().map(|host| inspect(host, programs, missing))).await;
+    let advertise = args.advertise_addr.as_deref();
+    let inspect = |host: &&'a SshHost| inspect(host, programs, missing, advertise);
+    let inspected = join_all(hosts.iter().map(inspect)).await;
     let (mut ready, mut obstacles) = (Vec::new(), Vec::new());
     for (host, found) in hosts.iter().zip(inspected) {
         match found {
@@ -196,9 +199,22 @@ async fn managers(client: &Client) -> Result<usize> {
 /// Prints failures, each with the next step below it.
 pub(super) fn report(failures: &Failures<'_>) {
     for (host, Failure { reason, remedy }) in failures {
-        eprintln!("Error: {host}: {reason}");
-        eprintln!("       -> {remedy}");
+        eprintln!("Error: {host}: {}", with_settings(reason));
+        eprintln!("       -> {}", with_settings(remedy));
     }
+}
+
+/// Hosts advise flags of their daemon, which `up` lacks. Their settings file has a variable for each.
+fn with_settings(text: &str) -> String {
+    const FILE: &str = "in /etc/swarmlet/swarmlet.env";
+    let runtime = format!("SWARMLET_RUNTIME=process {FILE}");
+    let text = text.replace("--runtime process", &runtime);
+    let text = text.replace("--docker-host", &format!("DOCKER_HOST {FILE}"));
+    let flags = "listen-addr relay-addr http-addr task-ports data-dir".split(' ');
+    flags.fold(text, |text, flag| {
+        let variable = flag.to_uppercase().replace('-', "_");
+        text.replace(&format!("--{flag}"), &format!("SWARMLET_{variable} {FILE}"))
+    })
 }
 
 /// Each host once, in the order of the user.

@@ -18,7 +18,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use swarmlet_daemon::{Layout, NodeRecord, Settings, advertise};
+use swarmlet_daemon::{Layout, NodeRecord, Settings, advertise, exposure};
 
 use crate::args::host::DoctorArgs;
 use crate::output::finding::{Finding, Level, report};
@@ -73,6 +73,9 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
         advertise: args.advertise_addr.unwrap_or_default(),
     };
     let mut findings = host::look(&case, answer.is_some());
+    if args.join.is_empty() {
+        findings.extend(address(&case));
+    }
     findings.extend(engine::look(&case).await);
     findings.extend(aws::look(&case).await);
     findings.extend(match answer {
@@ -81,4 +84,17 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
     });
     findings.extend(joining::look(&case, &args.join, token.as_ref()).await);
     report(&findings, args.format)
+}
+
+/// Checks the address of the command line, or else that of the node.
+fn address(case: &Case) -> Option<Finding> {
+    let own = match case.advertise.as_str() {
+        "" => Ok(case.record.as_ref()?.advertise),
+        requested => advertise(requested, case.settings.stored.listen, None),
+    };
+    let remedy = "name an interface or a network with one address of this host";
+    match own {
+        Ok(own) => exposure(own.ip()).map(|(risk, cure)| Finding::warning("address", risk, cure)),
+        Err(error) => Some(Finding::problem("address", format!("{error:#}"), remedy)),
+    }
 }

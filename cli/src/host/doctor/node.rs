@@ -60,18 +60,26 @@ pub(super) async fn ask(socket: &Path) -> Option<Answer> {
     let mut findings = vec![version(&info)];
     match info.state.as_str() {
         "active" => findings.extend(active(&client, &info).await),
-        "starting" => findings.push(Finding::warning(
-            "node",
-            "the daemon is starting its node",
-            "try again in a moment; if this continues, check the daemon's log (journalctl -u \
-             swarmlet)",
-        )),
+        "starting" => findings.push(starting(&client).await),
         _ => findings.push(Finding::ok("node", "this host is not part of a swarm")),
     }
     Some(Answer {
         findings,
         data_dir: Some(info.data_dir.into()),
     })
+}
+
+async fn starting(client: &Client) -> Finding {
+    if let Err(ClientError::Unavailable(reason)) = diagnose(client).await
+        && let Some((found, remedy)) = reason.split_once(": ")
+    {
+        return Finding::problem("address", found, remedy);
+    }
+    Finding::warning(
+        "node",
+        "the daemon is starting its node",
+        "try again in a moment; if this continues, check the daemon's log (journalctl -u swarmlet)",
+    )
 }
 
 fn hangs() -> Finding {

@@ -1,0 +1,188 @@
+//! The address of a node after a restart.
+//!
+//! | the machine | the node |
+//! |---|---|
+//! | has the last address | keeps it |
+//! | has a new address on the same interface, or another `--listen-addr` | takes that |
+//! | has only other addresses that the interface had before | waits for [`PATIENCE`], and then takes the only one |
+//! | has no address on that interface, or only a public one for a private one | waits without a limit |
+//!
+//! The node does not start meanwhile: without the address, task ports would open on all interfaces.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use tokio::time::{Instant, sleep};
+
+use super::is_own;
+use super::local::{self, Local, is_public};
+use crate::daemon::{Daemon, INACTIVE};
+use crate::record::{Interface, Leaving, NodeRecord};
+use crate::view::Phase;
+
+/// Tailscale sets its address only after its control server has answered, which may be long after the boot.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+const POLL: Duration = Duration::from_millis(500);
+
+impl Daemon {
+    /// Returns the record on disk with the node's present address, once there is one.
+    pub(crate) async fn await_address(&self) -> Result<NodeRecord> {
+        let begun = Instant::now();
+        loop {
+            let node = self.node.lock().await;
+            let last = self.layout.load()?.context(INACTIVE)?;
+            let (before, listen) = (last.advertise, self.settings.stored.listen);
+            if let Some(advertise) = after_restart(&last, listen, &local::all(), begun.elapsed()) {
+                if advertise != before {
+                    tracing::warn!(%before, now = %advertise, "the address of this machine changed: notifying the other nodes");
+                }
+                self.views.show(Phase::Starting);
+                return Ok(NodeRecord { advertise, ..last });
+            }
+            if self.views.now().waits_for().is_none() {
+                let reason = missing(&last);
+                tracing::warn!("{reason}");
+                self.views.show(Phase::Waiting(reason));
+            }
+            drop(node);
+            sleep(POLL).await;
+        }
+    }
+
+    /// Changes the record of a node that waits for its address, so that it starts. Does nothing to other nodes.
+    pub(crate) async fn end_wait(
+        &self,
+        change: impl FnOnce(&mut NodeRecord) -> Result<()>,
+    ) -> Result<()> {
+        if self.views.now().waits_for().is_none() {
+            return Ok(());
+        }
+        let _node = self.node.lock().await;
+        // The address may have come meanwhile.
+        if self.views.now().waits_for().is_some() {
+            let mut record = self.layout.load()?.context(INACTIVE)?;
+            change(&mut record)?;
+            self.layout.save(&record)?;
+            self.views.show(Phase::Starting);
+        }
+        Ok(())
+    }
+}
+
+/// The interface that has the address now.
+pub(crate) fn interface_of(address: IpAddr) -> Option<Interface> {
+    let host = local::all();
+    let name = &host.iter().find(|it| it.address() == address)?.interface;
+    let same = host.iter().filter(|it| it.interface == *name);
+    Some(Interface {
+        name: name.clone(),
+        addresses: same.map(Local::address).collect(),
+    })
+}
+
+/// `last` is the record of the last run, and `listen` the address of this one. `None` means to wait.
+fn after_restart(
+    last: &NodeRecord,
+    listen: SocketAddr,
+    host: &[Local],
+    waited: Duration,
+) -> Option<SocketAddr> {
+    let mut before = last.advertise;
+    // The user may have chosen a port that is forwarded to the daemon's.
+    if !last.external && before.port() == last.settings.listen.port() {
+        before.set_port(listen.port());
+    }
+    let (lost, listen) = (before.ip(), listen.ip());
+    if last.external || is_own(lost) || last.leaving == Some(Leaving::Forced) {
+        return Some(before);
+    }
+    if !listen.is_unspecified() && listen != last.settings.listen.ip() && is_own(listen) {
+        return Some(SocketAddr::new(listen, before.port()));
+    }
+    let same_interface = host.iter().filter(|it| match &last.interface {
+        Some(interface) => interface.name == it.interface,
+        None => it.network.contains(lost),
+    });
+    let mut candidates = Vec::from_iter(same_interface.map(Local::address));
+    candidates.retain(|&address| {
+        address.is_ipv4() == lost.is_ipv4()
+            && (is_public(lost) || !is_public(address))
+            && (listen.is_unspecified() || listen == address)
+    });
+    let known = last.interface.as_ref().map(|it| &it.addresses);
+    let is_new = |address: &&IpAddr| known.is_some_and(|known| !known.contains(address));
+    let new = Vec::from_iter(candidates.iter().filter(is_new).copied());
+    match (new.as_slice(), candidates.as_slice()) {
+        ([only], _) => Some(SocketAddr::new(*only, before.port())),
+        (_, [only]) if waited >= PATIENCE => Some(SocketAddr::new(*only, before.port())),
+        _ => None,
+    }
+}
+
+fn missing(last: &NodeRecord) -> String {
+    let name = last.interface.as_ref().map(|it| format!(" on {}", it.name));
+    format!(
+        "this node waits for its address {}{}: restore the address, restart the daemon with another one in \
+         SWARMLET_LISTEN_ADDR, or run `swarmlet leave --force`",
+        last.advertise.ip(),
+        name.unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ANY: &str = "0.0.0.0:2377";
+
+    fn record(advertise: &str) -> NodeRecord {
+        let mut last = crate::record::sample();
+        last.advertise = advertise.parse().unwrap();
+        last.interface = Some(Interface {
+            name: "wg0".to_owned(),
+            addresses: vec![last.advertise.ip(), [100, 77, 0, 2].into()],
+        });
+        last
+    }
+
+    /// `expected` has the address at once and after the wait; "-" is none.
+    #[track_caller]
+    fn check(last: &NodeRecord, listen: &str, host: &str, expected: &str) {
+        let found = [Duration::ZERO, PATIENCE].map(|waited| {
+            let found = after_restart(last, listen.parse().unwrap(), &local::parse(host), waited);
+            found.map_or("-".to_owned(), |address| address.to_string())
+        });
+        assert_eq!(found.join(" "), expected);
+    }
+
+    #[test]
+    fn a_lost_address_is_replaced_only_on_its_interface_and_never_exposed() {
+        let mut last = record("100.77.0.1:9");
+        check(&last, ANY, "eth0=10.77.0.1/8 eth1=203.0.113.1/24", "- -");
+        check(&last, ANY, "wg0=100.128.0.1/32 wg0=fd77::1/64", "- -");
+        check(&last, ANY, "wg0=100.77.0.2/32", "- 100.77.0.2:9");
+        let changed = "wg0=100.77.0.2/32 wg0=10.77.0.3/32";
+        check(&last, ANY, changed, "10.77.0.3:9 10.77.0.3:9");
+        check(&last, "100.77.0.1:2377", changed, "- -");
+        check(&last, "127.0.0.2:2377", "", "127.0.0.2:9 127.0.0.2:9");
+        check(&record("[fd77::1]:9"), ANY, "wg0=2001:db8::1/64", "- -");
+        let public = "203.0.113.2:9 203.0.113.2:9";
+        check(&record("203.0.113.1:9"), ANY, "wg0=203.0.113.2/24", public);
+        // Earlier releases have stored no interface.
+        last.interface = None;
+        check(&last, ANY, "eth0=10.77.0.1/8", "- -");
+        check(&last, ANY, "eth0=100.77.0.3/24", "- 100.77.0.3:9");
+    }
+
+    #[test]
+    fn a_present_address_stays_and_follows_the_port_of_the_daemon() {
+        let (other, own) = ("0.0.0.0:24", "127.0.0.9:24 127.0.0.9:24");
+        check(&record("127.0.0.9:2377"), other, "", own);
+        check(&record("127.0.0.9:24"), "0.0.0.0:25", "", own);
+        let mut nat = record("10.77.0.1:2377");
+        nat.external = true;
+        check(&nat, other, "", "10.77.0.1:2377 10.77.0.1:2377");
+    }
+}
