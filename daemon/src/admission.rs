@@ -14,7 +14,7 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::ca_client::CaClient;
 use tonic::Code;
 
-use crate::advertise::advertise;
+use crate::advertise::{advertise, check_listens};
 use crate::network::try_port;
 use crate::resolve::resolve;
 use crate::settings::Settings;
@@ -171,7 +171,8 @@ async fn ask(
         csr: key.csr.clone(),
         address: own.to_string(),
         availability: options.availability.to_string(),
-        obstacle_to_manager: obstacle.to_owned(),
+        obstacle_to_manager: check_listens(listen.ip(), own.ip())
+            .map_or_else(|error| error.to_string(), |()| obstacle.to_owned()),
         description: Some(v1::NodeDescription {
             address: own.ip().to_string(),
             ..description.into()

@@ -44,6 +44,17 @@ pub fn advertise(
     Ok(SocketAddr::new(choose(host)?, listen.port()))
 }
 
+/// Checks that a manager listens at its advertised address, unless that belongs to NAT.
+pub(crate) fn check_listens(listen: IpAddr, advertised: IpAddr) -> Result<()> {
+    if !listen.is_unspecified() && listen != advertised && is_own(advertised) {
+        bail!(
+            "the advertised address is {advertised}, but the daemon listens only on {listen}: change --advertise-addr \
+             or --listen-addr"
+        );
+    }
+    Ok(())
+}
+
 /// The risk of advertising an address, and the remedy, if the address is public.
 pub fn exposure(address: IpAddr) -> Option<(String, String)> {
     is_public(address).then(|| warning(address, &local::all()))
@@ -219,6 +230,8 @@ mod tests {
         check("10.0.0.1", "10.0.0.1:77");
         check("10.0.0.1:5", "10.0.0.1:5");
         check("lo", "127.0.0.1:77");
+        check_listens(listen.ip(), [127, 0, 0, 1].into()).unwrap_err();
+        check_listens(listen.ip(), [192, 0, 2, 1].into()).unwrap();
         check(
             "0.0.0.0",
             "invalid --advertise-addr 0.0.0.0: other nodes must be able to reach it",

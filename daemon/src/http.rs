@@ -1,16 +1,17 @@
 //! The node's HTTP pages: `/healthz` for external load balancers, `/metrics` for
 //! Prometheus.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::{Context, Result};
 use swarmlet_lb::pages::{self, Answer, Pages};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
 use crate::health::{UnreachablePorts, health, warnings};
 use crate::metrics;
-use crate::view::Views;
+use crate::view::{Phase, Views};
 
 /// Binds the port.
 ///
@@ -27,9 +28,31 @@ pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener> {
 /// Serves the pages until `end`.
 pub(crate) async fn serve(listener: TcpListener, views: Views, end: CancellationToken) {
     let unreachable = UnreachablePorts::default();
+    let node = Node { views, unreachable };
+    let ipv6 = serve_ipv6(listener.local_addr().ok(), node.clone());
+    let both = async { tokio::join!(pages::serve(listener, node), ipv6) };
     // Responses in progress do not delay the shutdown.
-    end.run_until_cancelled(pages::serve(listener, Node { views, unreachable }))
-        .await;
+    end.run_until_cancelled(both).await;
+}
+
+/// Extends "all IPv4 addresses" to IPv6 once the node advertises such an address: other nodes probe this port there.
+async fn serve_ipv6(bound: Option<SocketAddr>, node: Node) -> Option<()> {
+    let port = bound.filter(|it| it.ip() == Ipv4Addr::UNSPECIFIED)?.port();
+    let is_ipv6 = |phase: &Phase| phase.active().is_some_and(|it| it.address.is_ipv6());
+    node.views.subscribe().wait_for(is_ipv6).await.ok()?;
+    match bind_ipv6(port) {
+        Ok(listener) => pages::serve(listener, node).await,
+        Err(error) => tracing::error!(%error, port, "cannot serve the health page with IPv6"),
+    }
+    Some(())
+}
+
+fn bind_ipv6(port: u16) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v6()?;
+    socket.set_reuseaddr(true)?;
+    rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
+    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+    socket.listen(1024)
 }
 
 #[derive(Clone)]
@@ -59,7 +82,6 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::view::Phase;
 
     async fn ask(address: SocketAddr, request: &str) -> String {
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();

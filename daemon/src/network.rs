@@ -130,7 +130,7 @@ pub(crate) async fn try_port(settings: &Settings, advertise: IpAddr) -> Result<(
     if supports_networks(settings.runtime, advertise).is_err() {
         return Ok(());
     }
-    let listen = settings.stored.relay;
+    let listen = settings.stored.listening_for(advertise).relay;
     let deadline = Instant::now() + PATIENCE;
     loop {
         match TcpListener::bind(listen).await {

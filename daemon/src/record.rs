@@ -1,6 +1,6 @@
 //! The record of a node: what the node is, and the daemon's last settings.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -157,6 +157,19 @@ impl StoredSettings {
     /// The ports that services cannot publish, because this node uses them.
     pub fn daemon_ports(&self) -> Vec<u16> {
         vec![self.listen.port(), self.http.port(), self.relay.port()]
+    }
+
+    /// The settings for a node with this advertised address: with IPv6, "all addresses" includes both families. Other
+    /// nodes stay on IPv4, because their firewalls may not cover IPv6.
+    #[must_use]
+    pub fn listening_for(&self, advertise: IpAddr) -> Self {
+        let mut settings = self.clone();
+        for listen in [&mut settings.listen, &mut settings.relay] {
+            if advertise.is_ipv6() && listen.ip().is_unspecified() {
+                listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+            }
+        }
+        settings
     }
 
     /// The node's current name.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::machine::{ENGINE_PATIENCE, engine, facts, record};
 use super::manager::{listen, manager_config, serve_manager};
 use super::{Node, Parts, SETTLE};
-use crate::advertise::advertise;
+use crate::advertise::{advertise, check_listens};
 use crate::layout::Layout;
 use crate::network::{check_pool, try_port};
 use crate::record::NodeRecord;
@@ -51,7 +51,9 @@ impl Node {
         // Removes the files of an earlier attempt that failed.
         layout.wipe()?;
         let address = advertise(&options.advertise, settings.stored.listen, None)?;
-        let listener = listen(settings.stored.listen).await?;
+        let cluster_port = settings.stored.listening_for(address.ip()).listen;
+        check_listens(cluster_port.ip(), address.ip())?;
+        let listener = listen(cluster_port).await?;
         try_port(&settings, address.ip()).await?;
         let runtime = engine(&settings, ENGINE_PATIENCE).await?;
         let facts = facts(&settings, address)?;

@@ -41,7 +41,7 @@ impl Node {
         layout.wipe()?;
         // Only the managers know which role the token grants, and only a manager must listen. So
         // they are told about a port that cannot be bound before they add the node.
-        let listener = listen(settings.stored.listen).await;
+        let mut listener = listen(settings.stored.listen).await;
         let obstacle = listener.as_ref().err().map(|error| format!("{error:#}"));
         let runtime = engine(&settings, ENGINE_PATIENCE).await?;
         let facts_of_machine = facts(&settings, settings.stored.listen)?;
@@ -55,6 +55,10 @@ impl Node {
             aws_cluster: options.credential.aws_cluster(),
             ..record(&settings, joined.advertise, runtime.kind())
         };
+        if record.raft_id.is_some() && record.settings.listen != settings.stored.listen {
+            drop(listener);
+            listener = Ok(listen(record.settings.listen).await?);
+        }
         let mut newcomer = Newcomer::new(layout, joined.identity, record, listener.ok())?;
         let started = match newcomer.take_steps().await {
             Ok(()) => {

@@ -69,6 +69,6 @@ pub(super) fn record(
             RuntimeKind::Docker => StoredRuntime::Docker,
             RuntimeKind::Process => StoredRuntime::Process,
         },
-        settings: settings.stored.clone(),
+        settings: settings.stored.listening_for(advertise.ip()),
     }
 }

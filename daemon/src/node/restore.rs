@@ -27,7 +27,7 @@ impl Node {
             .context("the node's certificate is missing: restore it, or remove the node's data and join again")?;
         let record = NodeRecord {
             interface: interface_of(record.advertise.ip()).or(record.interface),
-            settings: settings.stored.clone(),
+            settings: settings.stored.listening_for(record.advertise.ip()),
             ..record
         };
         let identities = IdentityStore::new(identity)?;

@@ -9,6 +9,7 @@
 mod cluster;
 mod images;
 
+mod addresses;
 mod applications;
 mod aws;
 mod cleanup;

@@ -69,6 +69,8 @@ async fn accept(
         let permit = permits.clone().acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let (stream, address) = server::next(|context| listener.poll_accept(context)).await;
+        // A listener for both families reports IPv4 addresses as IPv6 ones.
+        let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let (identities, closing, sender) = (identities.clone(), closing.clone(), sender.clone());
         handshakes.spawn(async move {
             let greeted = greet(stream, address, &identities, closing);

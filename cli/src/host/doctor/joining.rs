@@ -192,7 +192,7 @@ impl Listening {
     /// Listens on the cluster port and one of the ports for tasks, like a node with this
     /// address. The kernel completes the connections, so no accept is needed.
     async fn start(case: &Case, own: SocketAddr) -> Self {
-        let stored = &case.settings.stored;
+        let stored = case.settings.stored.listening_for(own.ip());
         let (first, last) = stored.task_ports;
         let mut listening = Self {
             ports: Vec::new(),
