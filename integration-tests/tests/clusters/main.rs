@@ -34,6 +34,7 @@ mod recovery;
 mod routes;
 mod selftest;
 mod six_nodes;
+mod slow_link;
 mod stacks;
 mod swarm;
 mod tour;

@@ -49,7 +49,8 @@ pub async fn serve(
     let (sender, accepted) = mpsc::channel(1);
     let closing = CancellationToken::new();
     let accept = accept(listener, identities, closing.clone(), sender);
-    server::run(routes, None, accepted, accept, closing, shutdown).await
+    let timeout = server::KEEPALIVE_TIMEOUT;
+    server::run(routes, None, timeout, accepted, accept, closing, shutdown).await
 }
 
 type Accepted = Connection<TlsStream<TcpStream>, Caller>;

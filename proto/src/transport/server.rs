@@ -28,7 +28,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A lost caller is detected after interval plus timeout. This only frees memory, because heartbeats decide
 /// whether a node is alive. Pings can therefore be much less frequent than those of the callers.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(9);
+pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The maximum number of concurrent calls per connection. Followers forward the calls of all their clients over a
 /// single connection. With the usual limit of 200, clients that watch services could block all others.
@@ -62,6 +62,7 @@ pub enum ServeError {
 pub(super) async fn run<S, C>(
     routes: Routes,
     window_bytes: Option<u32>,
+    keepalive_timeout: Duration,
     accepted: mpsc::Receiver<Connection<S, C>>,
     accept: impl Future<Output = Infallible>,
     closing: CancellationToken,
@@ -77,7 +78,7 @@ where
     let attach: fn(_) -> _ = attach_identity;
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_keepalive_timeout(Some(keepalive_timeout))
         .max_concurrent_streams(MAX_STREAMS)
         .initial_connection_window_size(window_bytes)
         .layer(MapRequestLayer::new(attach))

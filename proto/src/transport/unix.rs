@@ -6,6 +6,7 @@ use std::future::Future;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, Chain, Join};
@@ -27,6 +28,10 @@ const MODE: u32 = 0o660;
 /// HTTP/2's window for a whole connection. It exceeds the windows of all streams of `swarmlet forward` together, so a
 /// stream that is not read delays no other one.
 const WINDOW_BYTES: u32 = 1 << 30;
+
+/// `dial-stdio` extends the socket over SSH, where a ping waits behind about 2.5 MB of a download. This allows for
+/// 350 kbit/s. Without pings, a client that has vanished would keep the tasks of its backup stopped.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection whose first bytes were read already.
 type Stream = Join<Chain<io::Cursor<Vec<u8>>, OwnedReadHalf>, OwnedWriteHalf>;
@@ -75,6 +80,7 @@ pub async fn serve_unix(
     server::run(
         routes,
         Some(WINDOW_BYTES),
+        KEEPALIVE_TIMEOUT,
         accepted,
         accept,
         closing,
