@@ -41,7 +41,8 @@ const END: Duration = Duration::from_secs(3);
 /// Bytes of messages to keep. The last lines say what failed.
 const KEPT: usize = 16 << 10;
 
-/// A script that runs on a host. It is killed when this is dropped.
+/// A script that runs on a host. Dropping this ends its input, after which `ssh` exits by itself; [`OPTIONS`] end it if
+/// the host is lost. A killed `ssh` sends no disconnect, so a session of Systems Manager would stay for 20 minutes.
 pub(super) struct Running {
     host: SshHost,
     child: Child,
@@ -91,7 +92,6 @@ impl Running {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            .kill_on_drop(true)
             // Ctrl-C is for this process, which decides when the connection ends.
             .process_group(0)
             .spawn()
