@@ -60,6 +60,9 @@ const LAUNCH_HOOK: &str = "swarmlet-join";
 /// The group may not wait for the hook yet, or AWS may throttle the call.
 const HOOK_ATTEMPTS: u32 = 8;
 
+/// KMS needs up to five minutes until a policy that names a new alias is in effect.
+const BACKUP_PATIENCE: Duration = Duration::from_secs(600);
+
 struct Joiner<'a> {
     name: &'a ClusterName,
     args: &'a JoinArgs,
@@ -130,6 +133,18 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
         }
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE.1);
+    }
+}
+
+/// Repeats an attempt to set up backups. Returns the last error.
+async fn insist(limit: Duration, attempt: impl AsyncFn() -> Result<()>) -> Result<()> {
+    let (wait, end) = (Wait::at_most(limit, "backups"), Instant::now() + limit);
+    loop {
+        match attempt().await {
+            Err(error) if Instant::now() < end => wait.is_for(format!("backups: {error:#}")),
+            result => return result,
+        }
+        sleep(PAUSE.1).await;
     }
 }
 
@@ -209,32 +224,24 @@ impl Joiner<'_> {
             return Ok(());
         }
         let client = self.daemon().await?;
-        let Some(to) = &self.args.backup_to else {
-            return recover::store_key(self.name, self.aws, &client).await;
-        };
         let attempt = async || {
             recover::store_key(self.name, self.aws, &client).await?;
-            let request = v1::ConfigureBackupsRequest {
-                destination: Some(to.to_string()),
-                ..Default::default()
-            };
-            call_within(
-                JOIN_DEADLINE,
-                client.backup_schedules().configure_backups(request),
-            )
-            .await?;
-            anyhow::Ok(print(&format!(
-                "The cluster is backed up to {to} every day.\n"
-            ))?)
-        };
-        let _wait = Wait::at_most(PAUSE.1 * HOOK_ATTEMPTS, format!("the access to {to}"));
-        for _ in 1..HOOK_ATTEMPTS {
-            if attempt().await.is_ok() {
-                return Ok(());
+            if let Some(to) = &self.args.backup_to {
+                let request = v1::ConfigureBackupsRequest {
+                    destination: Some(to.to_string()),
+                    ..Default::default()
+                };
+                let mut schedules = client.backup_schedules();
+                call_within(JOIN_DEADLINE, schedules.configure_backups(request)).await?;
+                print(&format!("The cluster is backed up to {to} every day.\n"))?;
             }
-            sleep(PAUSE.1).await;
-        }
-        attempt().await.with_context(|| format!("there are no backups yet (remove the cause, then run `swarmlet cluster update --backup-to {to}`)"))
+            Ok(())
+        };
+        let result = insist(BACKUP_PATIENCE.min(self.args.wait_timeout), attempt).await;
+        let Some(to) = &self.args.backup_to else {
+            return result;
+        };
+        result.with_context(|| format!("there are no backups yet (remove the cause, then run `swarmlet cluster update --backup-to {to}`)"))
     }
 
     /// Completes the launch hook, if the instance's group has one.
@@ -368,5 +375,19 @@ impl Joiner<'_> {
             ));
         }
         (terminated * 2 >= all).then(|| anyhow!("{terminated} of its {all} managers were terminated: run `swarmlet init --force-new-cluster` on a remaining one"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn backups_begin_if_a_policy_takes_effect_within_ten_minutes() {
+        for (minutes, succeeds) in [(9, true), (11, false)] {
+            let allowed = Instant::now() + Duration::from_secs(60 * minutes);
+            let attempt = async || (Instant::now() > allowed).then_some(()).context("denied");
+            assert_eq!(insist(BACKUP_PATIENCE, attempt).await.is_ok(), succeeds);
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Checks the settings of an EC2 instance and of its Auto Scaling group.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -9,6 +10,7 @@ use swarmlet_proto::token::ca_digest;
 use tokio::time::timeout;
 
 use super::{Case, Finding};
+use crate::commands::backup_schedule;
 
 const SUBJECT: &str = "aws";
 
@@ -34,6 +36,33 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
         "see docs/aws.md for the IAM policy",
     ));
     findings
+}
+
+/// A group can lose all its hosts, so the managers of `join --aws` need backups and a stored key.
+pub(super) async fn backups(case: &Case, socket: &Path) -> Option<Vec<Finding>> {
+    let record = case.record.as_ref().filter(|it| it.raft_id.is_some())?;
+    let (name, (aws, _)) = (record.aws_cluster.as_ref()?, Client::of_instance()?);
+    let schedule = async {
+        let daemon = crate::client::Client::connect(socket).await?;
+        backup_schedule::inspect(&daemon).await
+    };
+    let (schedule, key) = tokio::join!(
+        timeout(super::node::DEADLINE, schedule),
+        timeout(DEADLINE, aws.backup_key(name))
+    );
+    // Other checks report a daemon or an AWS that does not answer.
+    let mut findings = Vec::new();
+    if matches!(schedule, Ok(Ok(None))) {
+        let found = format!("the cluster {name} has no scheduled backups");
+        let remedy = "run `swarmlet cluster update --backup-to s3://BUCKET/PREFIX`";
+        findings.push(Finding::warning("backups", found, remedy).elsewhere());
+    }
+    if matches!(key, Ok(Ok(None) | Err(AwsError::Denied { .. }))) {
+        let found = format!("{} is missing or denied", name.key_parameter());
+        let remedy = "store the backup key in this SSM parameter, so that new hosts can restore the cluster (docs/backups.md)";
+        findings.push(Finding::warning("backups", found, remedy).elsewhere());
+    }
+    Some(findings)
 }
 
 async fn check(

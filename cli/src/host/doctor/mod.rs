@@ -77,7 +77,8 @@ pub(crate) async fn run(args: DoctorArgs, socket: &Path) -> Result<ExitCode> {
         findings.extend(address(&case));
     }
     findings.extend(engine::look(&case).await);
-    findings.extend(aws::look(&case).await);
+    let (instance, backups) = tokio::join!(aws::look(&case), aws::backups(&case, socket));
+    findings.extend(instance.into_iter().chain(backups.unwrap_or_default()));
     findings.extend(match answer {
         Some(answer) => answer.findings,
         None => node::absent(&case, socket).await,

@@ -27,7 +27,14 @@ fn a_new_cluster_has_backups_from_its_start_and_later_hosts_leave_the_schedule_a
         Ok((!fleet.ok(0, "cluster backups ls --quiet").is_empty()).then_some(()))
     })
     .unwrap();
+    let warnings = || {
+        let findings = fleet.run(0, "doctor").stdout;
+        ["no scheduled backups", "backup-key is missing"].map(|it| findings.contains(it))
+    };
+    assert_eq!(warnings(), [false; 2]);
     fleet.ok(0, "cluster update --backup-to none");
+    fleet.aws.account().parameters.remove(KEY);
+    assert_eq!(warnings(), [true; 2]);
     join(1);
     assert!(
         fleet
