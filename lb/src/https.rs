@@ -43,6 +43,7 @@
 mod admission;
 mod backlog;
 mod body;
+mod cache;
 mod certificates;
 mod client;
 mod cookie;

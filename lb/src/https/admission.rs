@@ -25,7 +25,8 @@ use crate::{
 };
 
 pub(super) enum Admission {
-    Forward(Arc<Route>),
+    /// With whether the request has passed a guard.
+    Forward(Arc<Route>, bool),
     /// To this location.
     Redirect(String),
 }
@@ -35,6 +36,7 @@ struct Arrival<'a> {
     session: &'a Session,
     host: &'a Authority,
     head: &'a mut request::Parts,
+    is_guarded: bool,
 }
 
 pub(super) fn has_name_rules(route: &table::Route) -> bool {
@@ -58,6 +60,7 @@ pub(super) fn admit(
         session,
         host,
         head,
+        is_guarded: false,
     };
     let path = resolve(arrival.head.uri.path());
     let secure;
@@ -91,13 +94,14 @@ pub(super) fn admit(
     {
         return Ok(redirect);
     }
+    let is_guarded = arrival.is_guarded;
     if let Some(location) = directory(route, head) {
         return Ok(Admission::Redirect(location));
     }
     if let Some(rewritten) = rewritten {
         head.uri = rewritten;
     }
-    Ok(Admission::Forward(Arc::clone(route)))
+    Ok(Admission::Forward(Arc::clone(route), is_guarded))
 }
 
 impl Arrival<'_> {
@@ -128,6 +132,7 @@ impl Arrival<'_> {
             if !client.is_some_and(|client| allowed.iter().any(|it| it.contains(client))) {
                 return Err(Refusal::Forbidden);
             }
+            self.is_guarded = true;
         }
         if let Some((route, to)) =
             routes().find_map(|it| Some((it, it.settings.redirect_to.as_ref()?)))
@@ -146,6 +151,7 @@ impl Arrival<'_> {
             }
             // The application might log the password, or refuse a user that it does not know.
             self.head.headers.remove(AUTHORIZATION);
+            self.is_guarded = true;
         }
         Ok(None)
     }

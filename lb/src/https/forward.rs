@@ -16,6 +16,7 @@ use super::{
     admission::{Admission, admit},
     backlog::Entry,
     body::{Download, Upload},
+    cache,
     exchange::Exchange,
     grpc,
     headers::{self, Origin},
@@ -81,8 +82,8 @@ async fn forward(
         let client = &session.client;
         client.log(|entry| entry.note_port(Arc::clone(&route.port)));
     };
-    let route = match admit(session, &host, &mut head, found) {
-        Ok(Admission::Forward(route)) => route,
+    let (route, is_guarded) = match admit(session, &host, &mut head, found) {
+        Ok(Admission::Forward(route, is_guarded)) => (route, is_guarded),
         Ok(Admission::Redirect(location)) => return redirect(location),
         Err(Refusal::NoRoute | Refusal::NoRedirect | Refusal::Misdirected) if lacks_host => {
             return Err(Refusal::Host);
@@ -108,6 +109,9 @@ async fn forward(
 
     let (mut head, body) = response.into_parts();
     headers::to_client(&mut head)?;
+    if is_guarded {
+        cache::make_private(&mut head.headers);
+    }
     if route.stripped.is_some() {
         location::restore_prefix(&mut head.headers, &host, &route.settings.path);
     }

@@ -144,3 +144,26 @@ async fn redirects_stay_below_a_stripped_prefix() {
     .await;
     assert_has(&head(&mut near).await, "Location: /app/login\r");
 }
+
+#[tokio::test]
+async fn only_guarded_responses_are_kept_from_shared_caches() {
+    let own = "Cache-Control: Public, max-age=60, private=\"a, b\"\r\nCache-Control: s-maxage=9, immutable\r\n\
+               CDN-Cache-Control: max-age=9\r\nSurrogate-Control: max-age=9\r\n";
+    let by_network: fn(&mut Route) = |it| it.allow = Some(vec!["127.0.0.0/8".parse().unwrap()]);
+    let private = "Cache-Control: private, max-age=60, immutable\r\n";
+    for (guard, sent, expected) in [
+        (by_network, own, private),
+        (ask_for_password, "", "Cache-Control: private\r\n"),
+        (|_| {}, own, own),
+    ] {
+        let mut site = Site::start().await;
+        site.edit_route(guard).await;
+        let request = GET.replace("Host", &format!("{ANN}\r\nHost"));
+        let (mut near, mut far, _) = site.begin(&request).await;
+        send(&mut far, &format!("HTTP/1.1 204 No Content\r\n{sent}\r\n")).await;
+        let received = head(&mut near).await.to_lowercase();
+        let lines = received.split_inclusive('\n');
+        let found = String::from_iter(lines.filter(|line| line.contains("-control")));
+        assert_eq!(found, expected.to_lowercase());
+    }
+}
