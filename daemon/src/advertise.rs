@@ -7,9 +7,9 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, bail};
-use swarmlet_core::model::Cidr;
+use swarmlet_core::model::{Cidr, is_public};
 
-use self::local::{Local, is_public};
+use self::local::Local;
 use crate::settings::address;
 
 /// Chooses the address that other nodes use to reach this one.

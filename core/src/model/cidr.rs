@@ -95,6 +95,17 @@ impl Serialize for Cidr {
     }
 }
 
+/// Whether hosts of the internet can have a route to the address.
+#[must_use]
+pub fn is_public(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        // 100.64.0.0/10 is for carriers and for Tailscale.
+        IpAddr::V4(v4) if matches!(v4.octets(), [100, 64..128, ..]) => false,
+        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local()),
+        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

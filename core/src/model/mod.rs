@@ -93,7 +93,7 @@ pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };
 pub use check::{Check, InvalidProbe, Probe};
-pub use cidr::{Cidr, InvalidCidr};
+pub use cidr::{Cidr, InvalidCidr, is_public};
 pub use cluster::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
 pub use dependency::{Condition, Dependency};

@@ -49,16 +49,6 @@ pub(super) fn all() -> Vec<Local> {
     first.chain(table.lines().filter_map(ipv6)).collect()
 }
 
-/// Whether hosts of the internet can have a route to the address.
-pub(super) fn is_public(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        // 100.64.0.0/10 is for carriers and for Tailscale.
-        IpAddr::V4(v4) if matches!(v4.octets(), [100, 64..128, ..]) => false,
-        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local()),
-        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
-    }
-}
-
 fn ipv4(found: InterfaceAddress) -> Option<Local> {
     let address = found.address?.as_sockaddr_in()?.ip();
     let mask = found.netmask?.as_sockaddr_in()?.ip();

@@ -13,10 +13,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use swarmlet_core::model::is_public;
 use tokio::time::{Instant, sleep};
 
 use super::is_own;
-use super::local::{self, Local, is_public};
+use super::local::{self, Local};
 use crate::daemon::{Daemon, INACTIVE};
 use crate::record::{Interface, Leaving, NodeRecord};
 use crate::view::Phase;

@@ -1,6 +1,6 @@
 //! Decides which hosts and which paths between them a self-test covers.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use swarmlet_core::model::{Availability, Node, NodeState, ProblemKind, RuntimeKind};
 use swarmlet_core::{diagnosis, selftest};
@@ -126,16 +126,4 @@ pub(super) fn health_page(node: &Node) -> Option<SocketAddr> {
         .get(1)
         .filter(|port| **port != 0)?;
     Some(SocketAddr::new(node.description.address, *port))
-}
-
-/// Whether the internet can have a route to an address.
-pub(super) fn is_public(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => {
-            let [first, second, ..] = v4.octets();
-            let is_shared = first == 100 && second & 0xc0 == 64;
-            !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || is_shared)
-        }
-        IpAddr::V6(v6) => !(v6.is_loopback() || v6.is_unique_local() || v6.is_unicast_link_local()),
-    }
 }

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use futures_util::future::join_all;
-use swarmlet_core::model::{Location, Node, Task};
+use swarmlet_core::model::{Location, Node, Task, is_public};
 use swarmlet_proto::v1;
 use tokio::net::{TcpStream, lookup_host};
 
-use super::hosts::is_public;
 use super::paths::{PathEvidence, Trial};
 use super::protocol::{CONNECT_TIMEOUT, ECHO, greet, within};
 use super::report::{Advice, Check, Status, Subject};
