@@ -47,12 +47,13 @@ mod program;
 
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
-use swarmlet_core::model::Role;
+use swarmlet_core::model::{Cidr, ClusterSpec, Role};
+use swarmlet_proto::v1;
 
 use crate::args::UpArgs;
-use crate::client::Client;
+use crate::client::{Client, call, missing, read};
 use crate::output::{columns, counted, print};
 use crate::remote::{Chosen, Failure, SavedCluster, SavedFile, SshHost, Target, connect};
 use crate::version::OWN_VERSION;
@@ -97,6 +98,9 @@ pub(crate) async fn run(args: &UpArgs, target: &Target) -> Result<ExitCode> {
         Home::New => None,
         Home::OfHosts | Home::Default => Some(client_of(&ready, target).await?),
     };
+    if let Some((client, pool)) = client.as_ref().zip(args.default_addr_pool) {
+        check_pool(client, pool).await?;
+    }
     let managers = match &client {
         Some(client) => managers(client).await?,
         None => 0,
@@ -135,6 +139,24 @@ pub(crate) async fn run(args: &UpArgs, target: &Target) -> Result<ExitCode> {
     }
     eprintln!("The other hosts are not affected. To continue, run the same command again.");
     Ok(ExitCode::FAILURE)
+}
+
+/// Only a new cluster takes its pool from this command. A repeated command has the same one.
+async fn check_pool(client: &Client, wanted: Cidr) -> Result<()> {
+    let found = call(
+        client
+            .control()
+            .inspect_cluster(v1::InspectClusterRequest {}),
+    )
+    .await?;
+    let spec: ClusterSpec = read(found.spec.ok_or_else(|| missing("settings"))?)?;
+    ensure!(
+        spec.address_pool == wanted,
+        "the cluster has the address pool {}: leave out --default-addr-pool, or first run `swarmlet cluster update \
+         --default-addr-pool {wanted}`",
+        spec.address_pool
+    );
+    Ok(())
 }
 
 /// Whether commands use a cluster already, to which the hosts can be added.
