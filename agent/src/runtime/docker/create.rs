@@ -44,6 +44,7 @@ pub(super) fn body(
         .map(|name| expand_hostname(name, scope, task))
         .transpose()?;
     let list = |list: &[String]| (!list.is_empty()).then(|| list.to_vec());
+    let first_endpoint = network::endpoints(task).into_iter().next();
     Ok(ContainerCreateBody {
         image: Some(container.image.clone()),
         // Without a host name the engine uses the container's id, which distinguishes tasks.
@@ -68,8 +69,8 @@ pub(super) fn body(
         labels: Some(labels(scope, task, container, ports)),
         exposed_ports: Some(ports.iter().map(port_key).collect()),
         host_config: Some(host_config(scope, task, container, ports)?),
-        networking_config: task.networks.first().map(|first| NetworkingConfig {
-            endpoints_config: Some([(network::name(first), network::endpoint(first))].into()),
+        networking_config: first_endpoint.map(|first| NetworkingConfig {
+            endpoints_config: Some([first].into()),
         }),
         ..ContainerCreateBody::default()
     })

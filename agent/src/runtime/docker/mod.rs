@@ -23,6 +23,7 @@ mod identity;
 mod image;
 mod inner_volumes;
 mod inspect;
+mod interfaces;
 mod kills;
 mod load;
 mod load_archive;

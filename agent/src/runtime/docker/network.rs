@@ -16,7 +16,7 @@ use bollard::models::{
 use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptionsBuilder};
 use swarmlet_core::model::{Cidr, DnsConfig, NetworkId, NetworkSpec, Task, TaskId, TaskNetwork};
 
-use super::{Answer, CALL_DEADLINE, DockerRuntime, label, scope_labels};
+use super::{Answer, CALL_DEADLINE, DockerRuntime, interfaces, label, scope_labels};
 use crate::network::{ENGINE_RESOLVER, bridge, interface, resolver, uplink};
 use crate::runtime::{RuntimeError, Scope};
 
@@ -31,15 +31,24 @@ pub(super) fn name(network: &TaskNetwork) -> String {
     format!("swarmlet-{}", network.name)
 }
 
-/// A task's place in a network.
-pub(super) fn endpoint(network: &TaskNetwork) -> EndpointSettings {
-    EndpointSettings {
-        ipam_config: Some(EndpointIpamConfig {
-            ipv4_address: Some(network.address.to_string()),
-            ..EndpointIpamConfig::default()
-        }),
-        ..EndpointSettings::default()
-    }
+/// The task's places in its networks, each after the engine's name for the network.
+pub(super) fn endpoints(task: &Task) -> Vec<(String, EndpointSettings)> {
+    let endpoint = |network: &TaskNetwork| {
+        // Older engines number the interfaces in this order, so `eth0` is in the main network.
+        let is_earlier =
+            |it: &&TaskNetwork| (it.internal, &it.name) < (network.internal, &network.name);
+        let position = task.networks.iter().filter(is_earlier).count();
+        let settings = EndpointSettings {
+            ipam_config: Some(EndpointIpamConfig {
+                ipv4_address: Some(network.address.to_string()),
+                ..EndpointIpamConfig::default()
+            }),
+            driver_opts: Some(interfaces::options(task, position)),
+            ..EndpointSettings::default()
+        };
+        (name(network), settings)
+    };
+    task.networks.iter().map(endpoint).collect()
 }
 
 /// The MTU of a new bridge; `None` for the engine's default. The engine cannot change that of an existing one.
@@ -321,7 +330,7 @@ pub(super) fn remove_resolver(scope: &Scope, task: &TaskId) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::sync::atomic::Ordering;
 
     use swarmlet_core::model::{ContainerSpec, FileReference};
@@ -331,7 +340,7 @@ mod tests {
     use crate::runtime::docker::fake_engine::{self, http};
     use crate::worker::fake;
 
-    fn network(name: &str, second: u8) -> TaskNetwork {
+    pub(crate) fn network(name: &str, second: u8) -> TaskNetwork {
         TaskNetwork {
             id: NetworkId::from_random(second.into()),
             name: name.to_owned(),
@@ -374,13 +383,15 @@ mod tests {
 
     #[test]
     fn a_container_is_created_in_its_first_network() {
-        let edit = |task: &mut Task| task.networks = vec![network("a", 208), network("b", 209)];
+        let edit = |task: &mut Task| task.networks = vec![network("b", 208), network("a", 209)];
         let (scope, task) = (fake::scope("/tasks"), fake::task(5, edit));
         let body = create::body(&scope, &task, &[]).unwrap();
         let host = body.host_config.unwrap();
-        assert_eq!(host.network_mode.as_deref(), Some("swarmlet-a"));
+        assert_eq!(host.network_mode.as_deref(), Some("swarmlet-b"));
         let endpoints = body.networking_config.unwrap().endpoints_config.unwrap();
-        let address = endpoints["swarmlet-a"].ipam_config.clone().unwrap();
+        let options = endpoints["swarmlet-b"].driver_opts.as_ref().unwrap();
+        assert_eq!(options["com.docker.network.endpoint.ifname"], "eth1");
+        let address = endpoints["swarmlet-b"].ipam_config.clone().unwrap();
         assert_eq!(address.ipv4_address.as_deref(), Some("10.208.0.9"));
         assert_eq!(endpoints.len(), 1);
         let mount = host.mounts.unwrap().remove(0);

@@ -101,6 +101,8 @@ impl DockerRuntime {
             // The engine also gives it the host name, `/etc/hosts` and `/etc/resolv.conf` of that container.
             let host = body.host_config.get_or_insert_default();
             host.network_mode = Some(format!("container:{}", main.id));
+        } else {
+            self.adapt_sysctls(task, &mut body).await?;
         }
         if let Some(container) = task.spec.container() {
             body.image = Some(self.image_name(container).await?);
@@ -179,12 +181,11 @@ impl DockerRuntime {
         // The engine replaces a volume that was pruned just before the container was created. Now none can be pruned.
         self.check_volumes(task).await?;
         let client = self.client(CALL_DEADLINE)?;
-        for network in task.networks.iter().skip(1) {
+        for (name, endpoint) in network::endpoints(task).into_iter().skip(1) {
             let request = NetworkConnectRequest {
                 container: id.to_owned(),
-                endpoint_config: Some(network::endpoint(network)),
+                endpoint_config: Some(endpoint),
             };
-            let name = network::name(network);
             let call = client.connect_network(&name, request);
             if let Answer::Error(status, message) = self.call(CALL_DEADLINE, call).await? {
                 return Err(refusal(status, message));
