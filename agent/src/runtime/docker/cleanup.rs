@@ -95,8 +95,7 @@ impl DockerRuntime {
         let containers = self.all_containers().await?;
         let mut unused = Vec::new();
         for (id, brought) in record {
-            if !has_image(&containers, &id) && self.own_names(scope, &id, &brought).await?.is_some()
-            {
+            if !has_image(&containers, &id) && self.own_names(scope, &id).await?.is_some() {
                 unused.push(Unused {
                     id,
                     references: brought.references,
@@ -128,7 +127,7 @@ impl DockerRuntime {
         if has_image(&self.all_containers().await?, id) {
             return Ok(());
         }
-        let Some(mut names) = self.own_names(scope, id, &brought).await? else {
+        let Some(mut names) = self.own_names(scope, id).await? else {
             return Ok(());
         };
         // The engine removes an image with its last name. By its identifier, it would also take a tag that a user has
@@ -163,9 +162,13 @@ impl DockerRuntime {
         &self,
         scope: &Scope,
         id: &str,
-        brought: &Brought,
     ) -> Result<Option<Vec<String>>, RuntimeError> {
         let found = self.find_image(id).await?;
+        // In this order: a pull records its name after the engine has it, and before the pull ends.
+        let is_pulling = self.pulls.is_busy();
+        let Some(brought) = record::read(scope).await.remove(id) else {
+            return Ok(None);
+        };
         let is_recent = |since| clock::now().since(Timestamp(since)) < LOAD_WAIT;
         if found.is_none() && brought.loading_since_ms.is_some_and(is_recent) {
             return Ok(None);
@@ -174,9 +177,10 @@ impl DockerRuntime {
             let lists = [found.repo_tags, found.repo_digests].into_iter();
             lists.flatten().flatten().collect::<Vec<_>>()
         });
+        let may_be_own = is_pulling && names.is_some();
         let names = names
             .filter(|names| !cleanup::is_adopted(names.iter().map(String::as_str), &brought.names));
-        if names.is_none() {
+        if names.is_none() && !may_be_own {
             forget(scope, id).await;
         }
         Ok(names)
@@ -206,17 +210,23 @@ impl DockerRuntime {
     }
 }
 
-/// Records the identifiers that the image of a load may get. An engine completes a load even if its task has ended or
-/// the daemon has died.
+/// Records the name of a load under the identifiers that its image may get. An engine completes a load even if its task
+/// has ended or the daemon has died. The containerd store loads an image again for each further name.
 pub(super) async fn note_loading(scope: &Scope, before: &Before, ids: &[String], new: Brought) {
-    let is_new = |id: &&String| before.0.as_ref().is_some_and(|it| !it.contains(id));
-    let ids: Vec<String> = ids.iter().filter(is_new).cloned().collect();
-    let new = Brought {
-        loading_since_ms: Some(clock::now().0),
-        ..new
-    };
+    let is_new = |id: &String| before.0.as_ref().is_some_and(|it| !it.contains(id));
+    let ids: Vec<_> = ids.iter().map(|id| (id.clone(), is_new(id))).collect();
+    let now = clock::now().0;
     record::change(scope, move |record| {
-        record.extend(ids.into_iter().map(|id| (id, new.clone())));
+        for (id, is_new) in ids {
+            if is_new || record.contains_key(&id) {
+                let brought = record.entry(id).or_default();
+                brought.names.extend(new.names.clone());
+                brought.references.extend(new.references.clone());
+                if is_new {
+                    brought.loading_since_ms = Some(now);
+                }
+            }
+        }
     })
     .await;
 }
@@ -228,7 +238,10 @@ pub(super) async fn note_not_loaded(scope: &Scope, name: &str) {
 }
 
 fn drop_loading(record: &mut Record, name: &str) {
-    record.retain(|_, it| it.loading_since_ms.is_none() || !it.names.contains(name));
+    record.retain(|_, brought| {
+        let was_loading = brought.loading_since_ms.is_some() && brought.names.remove(name);
+        !was_loading || !brought.names.is_empty()
+    });
 }
 
 async fn forget(scope: &Scope, id: &str) {

@@ -178,3 +178,41 @@ async fn an_image_is_removed_although_the_node_has_missed_the_end_of_its_load() 
     assert_eq!(node.unused().await, ["loaded"]);
     assert_eq!(node.discard_all().await, "before:1");
 }
+
+#[tokio::test]
+async fn a_further_name_of_a_load_is_not_taken_for_a_users() {
+    let node = Node::new();
+    let begin = async |before: &Before, name: &str| {
+        let new = Brought::new(name, "shop:1");
+        note_loading(&node.scope, before, &["shop".to_owned()], new).await;
+    };
+    // Three loads at once, of which one fails. A fourth one finds the image in the engine.
+    let empty = node.runtime.images_before().await;
+    for name in ["a:1", "b:1", "failed:1"] {
+        begin(&empty, name).await;
+    }
+    note_not_loaded(&node.scope, "failed:1").await;
+    node.engine(|it| ["a:1", "b:1"].map(|name| it.tag("shop", name)));
+    begin(&node.runtime.images_before().await, "c:1").await;
+    node.engine(|it| it.tag("shop", "c:1"));
+    assert_eq!(node.unused().await, ["shop"]);
+    assert_eq!(node.discard_all().await, "");
+}
+
+#[tokio::test]
+async fn a_further_name_of_a_pull_is_not_taken_for_a_users() {
+    let node = Node::new();
+    node.have("web:1").await;
+    let pull = async || {
+        let (before, new) = (
+            node.runtime.images_before().await,
+            Brought::new("web:2", "web:2"),
+        );
+        node.engine(|it| it.tag("web", "web:2"));
+        assert!(node.unused().await.is_empty());
+        node.runtime.note_brought(&node.scope, before, new).await;
+        Ok(())
+    };
+    node.runtime.pulls.share("web:2", None, pull).await.unwrap();
+    assert_eq!(node.discard_all().await, "");
+}

@@ -86,6 +86,13 @@ impl Pulls {
         result
     }
 
+    /// Whether a pull is running or waits for its turn.
+    pub(super) fn is_busy(&self) -> bool {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut images = known.images.values();
+        images.any(|last| Arc::strong_count(last) > 1)
+    }
+
     /// Returns the entries of an image and of its registry. Removes entries that no task waits for.
     fn known(
         &self,
