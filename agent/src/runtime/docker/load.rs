@@ -117,7 +117,7 @@ impl DockerRuntime {
         variant: &ImageVariant,
     ) -> Result<Option<String>, RuntimeError> {
         for name in [tag.to_owned(), variant.config.to_string()] {
-            let found = self.find_image(&name).await?;
+            let found = self.find_with_manifests(&name).await?;
             if found.is_some_and(|found| has_layers(&found, variant)) {
                 return Ok(Some(name));
             }
@@ -203,7 +203,7 @@ impl DockerRuntime {
     }
 
     async fn shared_layers(&self, id: &str, wanted: &[String]) -> Result<usize, RuntimeError> {
-        let found = match self.find_image(id).await {
+        let found = match self.find_with_manifests(id).await {
             // One damaged image must not keep others out.
             Err(RuntimeError::Refused(_)) => None,
             found => found?,
@@ -250,11 +250,28 @@ impl DockerRuntime {
         let is_right = |found: ImageInspect| {
             has_layers(&found, load.variant) && found.id.is_some_and(|id| ids.contains(&id))
         };
-        Ok(match self.find_image(&load.tag).await?.map(is_right) {
+        let found = self.find_with_manifests(&load.tag).await?;
+        Ok(match found.map(is_right) {
             Some(true) => Ok(()),
             Some(false) => Err("the load ended, but the engine has another image".to_owned()),
             None => Err("the load ended, but the image is still missing".to_owned()),
         })
+    }
+
+    /// Also asks whether the containerd store has the image's blobs. Other engines ignore the question.
+    async fn find_with_manifests(&self, name: &str) -> Result<Option<ImageInspect>, RuntimeError> {
+        let client = self.client(CALL_DEADLINE)?;
+        // The client has no parameter for this.
+        let client = client.with_request_modifier(|mut request| {
+            if let Ok(uri) = format!("{}?manifests=true", request.uri()).parse() {
+                *request.uri_mut() = uri;
+            }
+            request
+        });
+        match self.call(CALL_DEADLINE, client.inspect_image(name)).await? {
+            Answer::Error(404, _) => Ok(None),
+            answer => answer.value().map(Some),
+        }
     }
 
     /// The next task would take what a failed load has left for the image.
@@ -330,12 +347,14 @@ fn variant<'a>(image: &str, content: &'a ImageContent) -> Result<&'a ImageVarian
     })
 }
 
+/// None if the containerd store lacks a blob of the image. Before Docker 29.1.2, the engine itself lists none then.
 fn layers(found: &ImageInspect) -> impl Iterator<Item = &String> {
-    let root = found.root_fs.iter();
+    let manifests = found.manifests.as_deref().unwrap_or_default();
+    let is_complete = manifests.is_empty() || manifests.iter().any(|it| it.available);
+    let root = found.root_fs.iter().filter(move |_| is_complete);
     root.flat_map(|root| root.layers.iter().flatten())
 }
 
-/// The containerd store lists no layers for an image of which it lacks a blob.
 fn has_layers(found: &ImageInspect, variant: &ImageVariant) -> bool {
     let wanted = variant.layers.iter().map(Digest::to_string);
     layers(found).cloned().eq(wanted)

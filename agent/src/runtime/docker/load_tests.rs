@@ -50,7 +50,11 @@ impl Engine {
         }
         let name = name.trim_end_matches("/json");
         let by_id = self.images.values().find(|it| it["Id"] == name);
-        self.images.get(name).or(by_id).map(Value::to_string)
+        let mut found = self.images.get(name).or(by_id)?.clone();
+        if !request.contains("/json?manifests=true ") {
+            found["Manifests"] = Value::Null;
+        }
+        Some(found.to_string())
     }
 }
 
@@ -172,6 +176,21 @@ async fn a_load_that_fails_without_some_layers_is_repeated_with_all() {
     node.engine.lock().unwrap().outputs = vec![r#"{"errorDetail":{"message":"no such file"}}"#];
     node.have(&node.store("<two>")).await.unwrap();
     assert_eq!(node.loads()[1..], ["<two>", "<base><two>"]);
+}
+
+#[tokio::test]
+async fn an_image_that_lacks_a_blob_is_loaded_again_although_its_layers_are_listed() {
+    let node = Node::new(true);
+    let one = node.store("<one>");
+    node.have(&one).await.unwrap();
+    let size = json!({"Total": 1, "Content": 1});
+    let incomplete =
+        json!({"ID": "", "Descriptor": {}, "Available": false, "Size": size, "Kind": "image"});
+    for image in node.engine.lock().unwrap().images.values_mut() {
+        image["Manifests"] = json!([incomplete]);
+    }
+    node.have(&one).await.unwrap();
+    assert_eq!(node.loads(), ["<base><one>", "<base><one>"]);
 }
 
 #[tokio::test]
