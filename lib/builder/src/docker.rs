@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use ring::rand::SystemRandom;
@@ -13,7 +13,7 @@ use swarmlet_core::model::{Digest, ImageVariant, Platform};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::unix::pipe;
 
-use crate::saved::{ImageError, Saved};
+use crate::saved::{Descriptor, ImageError, Saved};
 
 /// Lines of output that explain a failed build. BuildKit's own summary takes about 15 of them.
 const LAST_LINES: usize = 30;
@@ -110,6 +110,8 @@ pub(crate) struct Inspected {
     root: RootFs,
     /// The classic store names a driver with the directories of the layers.
     graph_driver: Option<GraphDriver>,
+    /// The index or the manifest in the containerd store, from Docker 28.
+    pub(crate) descriptor: Option<Descriptor>,
 }
 
 #[derive(Default, Deserialize)]
@@ -237,12 +239,7 @@ impl Docker {
         platform: &str,
         mut show: impl FnMut(&str),
     ) -> Result<String, DockerError> {
-        let random = ring::rand::generate::<[u8; 8]>(&SystemRandom::new());
-        let random = random.map_err(|_| failed("the system random number generator failed"))?;
-        let name = format!(
-            "swarmlet-build:{:016x}",
-            u64::from_le_bytes(random.expose())
-        );
+        let name = format!("swarmlet-build:{}", random_hex()?);
         let mut command = self.build_command(job, arguments, platform, &name)?;
         let (reader, writer) = io::pipe().map_err(failed)?;
         command
@@ -295,14 +292,15 @@ impl Docker {
             .map_err(|error| failed(format_args!("cannot read the engine's answer: {error}")))
     }
 
-    /// Copies an image out of the engine: see [`Saved::read`]. `count` gets the number of bytes so far. This blocks.
+    /// Copies an image out of the engine: see [`Saved::append`]. `count` gets the number of bytes so far. This blocks.
     pub(crate) fn save(
         &self,
         name: &str,
+        into: &mut Saved,
         skip: impl Fn(&str) -> bool,
         count: impl Fn(u64),
-    ) -> Result<Saved, DockerError> {
-        let (spool, mut messages) = (self.temporary_file()?, self.temporary_file()?);
+    ) -> Result<(), DockerError> {
+        let mut messages = self.temporary_file()?;
         let mut command = self.command(&["image", "save", "--", name]);
         command
             .stdout(Stdio::piped())
@@ -310,15 +308,8 @@ impl Docker {
         let mut child = command.spawn().map_err(not_started)?;
         let from = child.stdout.take().expect("the output is a pipe");
         // After an error, the closed pipe ends the command.
-        let saved = Saved::read(
-            Counted {
-                from,
-                bytes: 0,
-                count,
-            },
-            spool,
-            skip,
-        );
+        let bytes = 0;
+        let saved = into.append(Counted { from, bytes, count }, skip);
         let status = child.wait().map_err(failed)?;
         let mut text = String::new();
         messages.rewind().map_err(failed)?;
@@ -334,6 +325,12 @@ impl Docker {
                 text.trim()
             ))),
         }
+    }
+
+    /// Runs a short command with this input. This blocks.
+    pub(crate) fn run(&self, arguments: &[&str], input: Stdio) -> Result<(), DockerError> {
+        let output = self.command(arguments).stdin(input).output();
+        answer(&output.map_err(not_started)?).map(drop)
     }
 
     fn build_command(
@@ -385,17 +382,27 @@ impl Docker {
         let mut command = tokio::process::Command::from(self.command(arguments));
         let output = tokio::time::timeout(ANSWER, command.kill_on_drop(true).output()).await;
         let silent = |_| DockerError::Unavailable("the engine does not respond".to_owned());
-        let output = output.map_err(silent)?.map_err(not_started)?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
-        }
-        let said = String::from_utf8_lossy(&output.stderr);
-        let said = said.trim().lines().next_back().unwrap_or("no message");
-        Err(failed(
-            said.trim_start_matches("Error: ")
-                .trim_start_matches("Error response from daemon: "),
-        ))
+        answer(&output.map_err(silent)?.map_err(not_started)?)
     }
+}
+
+/// The output of a command, or its last message as the error.
+fn answer(output: &Output) -> Result<String, DockerError> {
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    let said = said.trim().lines().next_back().unwrap_or("no message");
+    Err(failed(
+        said.trim_start_matches("Error: ")
+            .trim_start_matches("Error response from daemon: "),
+    ))
+}
+
+pub(crate) fn random_hex() -> Result<String, DockerError> {
+    let random = ring::rand::generate::<[u8; 8]>(&SystemRandom::new());
+    let random = random.map_err(|_| failed("the system random number generator failed"))?;
+    Ok(format!("{:016x}", u64::from_le_bytes(random.expose())))
 }
 
 struct Counted<R, F> {

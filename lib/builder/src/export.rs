@@ -9,7 +9,7 @@ use swarmlet_proto::blobs::{Offer, Source};
 use tokio::task::spawn_blocking;
 
 use crate::docker::{Docker, DockerError, failed};
-use crate::saved::{Image, ImageError, Layer, Saved};
+use crate::saved::{Descriptor, Image, ImageError, Layer, Saved};
 
 /// An image that is ready to be sent.
 pub struct Export {
@@ -69,15 +69,44 @@ where
         .map(|one| format!("blobs/sha256/{}", one.hex()))
         .collect();
     let (own, name) = (docker.clone(), name.to_owned());
-    let saved = spawn_blocking(move || own.save(&name, |path| stored.contains(path), count));
-    let saved = saved.await.map_err(failed)??;
+    let root = inspected.descriptor;
+    let saved = spawn_blocking(move || (read(&own, &name, root, &stored, &count), count));
+    let (saved, count) = saved.await.map_err(failed)?;
+    let mut saved = saved?;
     let images = fitting(saved.images()?, |one| &one.platform, machines)?;
     let content = ImageContent {
         variants: images.iter().map(Image::variant).collect(),
     };
     let lacking = missing(content.blobs().collect()).await.map_err(failed)?;
-    let export = spawn_blocking(move || offer(saved, images, &lacking));
-    Ok(export.await.map_err(failed)??)
+    let layers = images.iter().flat_map(|image| &image.layers);
+    let unread = saved.take_unread(layers.filter(|layer| lacking.contains(&layer.diff_id)));
+    let docker = docker.clone();
+    let export = spawn_blocking(move || {
+        saved.fetch(&docker, &unread, count)?;
+        Ok(offer(saved, images, &lacking)?)
+    });
+    export.await.map_err(failed)?
+}
+
+/// Reads the image without layers if the engine names its `root`, and otherwise without the paths in `stored`. This blocks.
+fn read(
+    docker: &Docker,
+    name: &str,
+    root: Option<Descriptor>,
+    stored: &BTreeSet<String>,
+    count: impl Fn(u64),
+) -> Result<Saved, DockerError> {
+    if let Some(root) = root {
+        let fetch = |saved: &mut Saved, blobs: &[Descriptor]| saved.fetch(docker, blobs, |_| {});
+        match Saved::describe(docker.temporary_file()?, root, fetch) {
+            // A policy of the engine may forbid loads.
+            Err(DockerError::Failed(_)) => {}
+            described => return described,
+        }
+    }
+    let mut saved = Saved::new(docker.temporary_file()?);
+    docker.save(name, &mut saved, |path| stored.contains(path), count)?;
+    Ok(saved)
 }
 
 /// The first item of each platform that one of the machines runs.
@@ -166,8 +195,8 @@ mod tests {
         });
         let machines: Vec<Platform> = machines.collect();
         let lacking: Vec<Digest> = lacking.iter().map(|it| digest_of(it.as_bytes())).collect();
-        let file = tempfile::tempfile().unwrap();
-        let saved = Saved::read(&containerd_layout()[..], file, |_| false).unwrap();
+        let mut saved = Saved::new(tempfile::tempfile().unwrap());
+        saved.append(&containerd_layout()[..], |_| false).unwrap();
         let images = fitting(saved.images().unwrap(), |one| &one.platform, &machines);
         let found = match images.and_then(|images| Ok(offer(saved, images, &lacking)?)) {
             Err(error) => error.to_string(),

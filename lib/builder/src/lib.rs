@@ -13,7 +13,7 @@
 //!
 //! - An image is identified by the digests of its configurations and the diff IDs of its layers. They are the same in
 //!   both stores, and a build that uses only its cache repeats them.
-//! - A layer that the cluster has is neither hashed nor compressed.
+//! - A layer that the cluster has is neither hashed nor compressed. The containerd store does not even export it.
 //! - Temporary files have no names, so a killed process leaves none. Only an unpacked context is a directory.
 //! - No secret of a build is in the arguments of a process.
 //!

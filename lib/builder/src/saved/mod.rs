@@ -6,10 +6,11 @@
 //! | later, with the classic store | `manifest.json`, `index.json`, `blobs/sha256/*` | not compressed, and named by their diff IDs |
 //! | with the containerd store | the same; only `index.json` names all platforms | as pulled or built, and missing if the engine has discarded them |
 //!
-//! The files that describe an archive come last. So [`Saved::read`] first copies the stream into a file, without the
+//! The files that describe an archive come last. So [`Saved::append`] first copies the stream into a file, without the
 //! layers that the caller does not need and knows by name. Only the layers that the caller then asks for are
-//! decompressed. Memory does not depend on the size of an image.
+//! decompressed. Memory does not depend on the size of an image. From Docker 28, the containerd store is read in [`parts`].
 
+mod parts;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -34,6 +35,10 @@ const MAX_FILES: usize = 20_000;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// The containerd store downloads a layer again only if nothing keeps its unpacked files.
+const REMEDY: &str = "remove all images with the same base from the engine, also those named swarmlet.local/*, run \
+                      `docker builder prune`, then pull or build it again";
+
 /// Why an image cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
@@ -41,14 +46,10 @@ pub enum ImageError {
     #[error("the engine's archive of the image is damaged: {0}")]
     Damaged(String),
     /// The archive names this layer, and lacks its data.
-    #[error(
-        "the engine has not exported layer {0}: remove the image and its base image from the engine, then pull or build it again"
-    )]
+    #[error("the engine has not exported layer {0}: {REMEDY}")]
     Missing(Digest),
     /// The containerd store leaves out all blobs of an image if it lacks one.
-    #[error(
-        "the engine has not exported the data of the image: remove the image and its base image from the engine, then pull or build it again"
-    )]
+    #[error("the engine has not exported the data of the image: {REMEDY}")]
     Hollow,
     /// A temporary file cannot be written.
     #[error(
@@ -62,6 +63,10 @@ pub enum ImageError {
 pub(crate) struct Saved {
     spool: Arc<File>,
     files: BTreeMap<String, Entry>,
+    /// The path of the index or the manifest at which the OCI layout starts.
+    root: String,
+    /// The layers that can be fetched later, by their paths.
+    unread: BTreeMap<String, Descriptor>,
 }
 
 #[derive(Debug)]
@@ -104,9 +109,12 @@ struct Manifest {
     layers: Option<Vec<Descriptor>>,
 }
 
-#[derive(Deserialize)]
-struct Descriptor {
+/// A reference to a blob.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Descriptor {
     digest: String,
+    #[serde(default)]
+    size: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -139,15 +147,25 @@ impl Descriptor {
 }
 
 impl Saved {
-    /// Copies an archive into the empty file `spool`. `skip` says which paths to leave out.
-    pub(crate) fn read(
+    /// `spool` is an empty file.
+    pub(crate) fn new(spool: File) -> Self {
+        Self {
+            spool: Arc::new(spool),
+            files: BTreeMap::new(),
+            root: "index.json".to_owned(),
+            unread: BTreeMap::new(),
+        }
+    }
+
+    /// Copies the files of an archive. `skip` says which paths to leave out.
+    pub(crate) fn append(
+        &mut self,
         from: impl Read,
-        spool: File,
         skip: impl Fn(&str) -> bool,
-    ) -> Result<Self, ImageError> {
+    ) -> Result<(), ImageError> {
         let mut archive = tar::Archive::new(BufReader::with_capacity(BUFFER_BYTES, from));
-        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, &spool);
-        let (mut files, mut offset) = (BTreeMap::new(), 0);
+        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, &*self.spool);
+        let mut offset = self.spool.metadata().map_err(ImageError::Spool)?.len();
         for entry in archive.entries().map_err(damaged)? {
             let mut entry = entry.map_err(damaged)?;
             let path = resolved("", &String::from_utf8_lossy(&entry.path_bytes()));
@@ -169,25 +187,20 @@ impl Saved {
                 }
                 _ => continue,
             };
-            files.insert(path, found);
-            if files.len() > MAX_FILES {
+            self.files.insert(path, found);
+            if self.files.len() > MAX_FILES {
                 return Err(damaged(format_args!("it has more than {MAX_FILES} files")));
             }
         }
         // The writer of a pipe must not fail because of the padding after the last file.
         io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(damaged)?;
-        writer.flush().map_err(ImageError::Spool)?;
-        drop(writer);
-        Ok(Self {
-            spool: Arc::new(spool),
-            files,
-        })
+        writer.flush().map_err(ImageError::Spool)
     }
 
     /// The images whose configurations are in the archive. Attestations are not among them.
     pub(crate) fn images(&self) -> Result<Vec<Image>, ImageError> {
         let mut listed: Vec<Listed> = self.json("manifest.json")?.unwrap_or_default();
-        let (mut open, mut seen) = (vec!["index.json".to_owned()], BTreeSet::new());
+        let (mut open, mut seen) = (vec![self.root.clone()], BTreeSet::new());
         while let Some(path) = open.pop() {
             // An index also names the platforms that the engine has never pulled.
             let Some(manifest) = self.json::<Manifest>(&path)? else {

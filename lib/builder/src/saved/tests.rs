@@ -48,8 +48,8 @@ fn old_layout() -> Files {
 
 /// Each platform with its layers or their errors.
 fn shown(archive: &[u8]) -> String {
-    let saved = Saved::read(archive, tempfile::tempfile().unwrap(), |_| false);
-    let shown = saved.and_then(|saved| {
+    let mut saved = Saved::new(tempfile::tempfile().unwrap());
+    let shown = saved.append(archive, |_| false).and_then(|()| {
         let images = saved.images()?.into_iter().map(|image| {
             let layers = image.layers.iter().map(|layer| match saved.layer(layer) {
                 Ok(data) => io::read_to_string(data).unwrap(),
@@ -110,6 +110,29 @@ fn the_containerd_store_has_compressed_layers_and_holes() {
 }
 
 #[test]
+fn an_image_is_described_without_its_layers_and_gets_them_one_by_one() {
+    let store = containerd_layout();
+    let mut whole = Saved::new(tempfile::tempfile().unwrap());
+    whole.append(&store[..], |_| false).unwrap();
+    let top: Manifest = whole.json("index.json").unwrap().unwrap();
+    let root = top.manifests.unwrap().remove(0);
+    let fetch = |saved: &mut Saved, blobs: &[Descriptor]| {
+        let is_other = |path: &str| blobs.iter().all(|blob| blob.path() != path);
+        Ok(saved.append(&store[..], is_other)?)
+    };
+    let mut saved = Saved::describe(tempfile::tempfile().unwrap(), root, fetch).unwrap();
+    let images = saved.images().unwrap();
+    assert_eq!(images, whole.images().unwrap());
+    let (base, app) = (&images[0].layers[0], &images[0].layers[1]);
+    let wanted = saved.take_unread([app, &images[1].layers[1]].into_iter());
+    assert_eq!(wanted.len(), 1);
+    fetch(&mut saved, &wanted).unwrap();
+    assert!(!saved.has(base));
+    let data = io::read_to_string(saved.layer(app).unwrap());
+    assert_eq!(data.unwrap(), "app");
+}
+
+#[test]
 fn a_manifest_without_its_configuration_gets_the_advice_for_missing_data() {
     let mut files = old_layout();
     files.remove(3);
@@ -136,9 +159,10 @@ fn damage_is_found() {
 
 #[test]
 fn skipped_layers_take_no_space() {
-    let spool = tempfile::tempfile().unwrap();
+    let mut saved = Saved::new(tempfile::tempfile().unwrap());
     let archive = archive(&old_layout());
-    let saved = Saved::read(&archive[..], spool, |path| path == "a/layer.tar").unwrap();
+    let skip = |path: &str| path == "a/layer.tar";
+    saved.append(&archive[..], skip).unwrap();
     let layers = &saved.images().unwrap()[0].layers;
     let skipped: Vec<bool> = layers.iter().map(|one| !saved.has(one)).collect();
     assert_eq!(skipped, [true, false, true]);
