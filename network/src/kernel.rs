@@ -30,6 +30,7 @@ pub use swarmlet_proto::bridge::PREFIX as BRIDGE_PREFIX;
 use tokio::sync::oneshot;
 
 use self::firewall::Firewall;
+pub use self::firewall::drops_forwarded_packets;
 use self::inventory::Inventory;
 use self::netlink::Netlink;
 use self::object::{Object, TABLE, objects};

@@ -72,8 +72,7 @@ fn update(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
         && !bridges.iter().any(|bridge| bridge.is_internal);
     let listed = match iptables(chain, "-S", "") {
         Ok(Some(listed)) => listed,
-        // Without iptables, ufw and Docker do not work either.
-        Ok(None) => return Ok(()),
+        Ok(None) => return without_iptables(chain, bridges),
         // Another program may have a rule here that iptables cannot read.
         Err(_) if is_unused => return Ok(()),
         Err(error) => return Err(error),
@@ -92,6 +91,22 @@ fn update(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Docker 29 can work with nftables alone. It then separates networks, but does not keep an internal one from its host.
+fn without_iptables(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
+    if chain == Chain::Host && bridges.iter().any(|bridge| bridge.is_internal) {
+        let reason = "iptables is not installed, so internal networks reach the ports of this host: install it";
+        return Err(io::Error::other(reason));
+    }
+    Ok(())
+}
+
+/// Whether iptables drops the packets from containers to other hosts. It does not if it cannot be asked.
+#[must_use]
+pub fn drops_forwarded_packets() -> bool {
+    let listed = iptables(Chain::Forward, "-S", "").ok().flatten();
+    listed.is_some_and(|listed| rules::drops_forwarded(&listed))
 }
 
 /// Removes all rules of swarmlet.
@@ -136,5 +151,21 @@ fn iptables(chain: Chain, command: &str, rule: &str) -> io::Result<Option<String
             let reason = String::from_utf8_lossy(&stderr);
             Err(io::Error::other(reason.trim().to_owned()))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_internal_network_needs_iptables() {
+        let failures = |bridges: &[Bridge]| {
+            let failed = |chain: &Chain| without_iptables(*chain, bridges).is_err();
+            Vec::from_iter(CHAINS.into_iter().filter(failed))
+        };
+        let bridges = rules::tests::bridges();
+        assert_eq!(failures(&bridges[..1]), []);
+        assert_eq!(failures(&bridges), [Chain::Host]);
     }
 }

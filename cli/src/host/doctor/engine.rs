@@ -1,10 +1,12 @@
 //! Checks the container engine.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use swarmlet_agent::runtime::Runtime;
 use swarmlet_agent::runtime::docker::DockerRuntime;
 use swarmlet_core::model::RuntimeKind;
+use swarmlet_network::kernel::drops_forwarded_packets;
 use tokio::time::timeout;
 
 use super::{Case, Finding, host};
@@ -28,7 +30,7 @@ enum Need {
     Not,
 }
 
-/// Checks whether the engine answers and is new enough, and the disks that it names.
+/// Checks whether the engine answers and is suitable, whether iptables passes its packets, and the disks that it names.
 pub(super) async fn look(case: &Case) -> Vec<Finding> {
     let stored = case.record.as_ref().map(|record| record.runtime.into());
     let need = match (stored, case.settings.runtime) {
@@ -54,7 +56,9 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
     };
     let reason = match timeout(DEADLINE, runtime.describe()).await {
         Ok(Ok(engine)) => {
-            let mut findings = vec![judge(need, Ok(&engine.version))];
+            let version = || judge(need, Ok(&engine.version));
+            let mut findings = vec![snap(&engine.storage).unwrap_or_else(version)];
+            findings.extend(drops_forwarded_packets().then(dropped_packets));
             findings.extend(host::further_engine_disks(&engine.storage));
             return findings;
         }
@@ -65,6 +69,28 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
     let host = case.settings.stored.node_name();
     let reason = format!("the container engine of {host} is unavailable: {reason}");
     vec![judge(need, Err(&reason))]
+}
+
+/// The snap has its own view of the file system, without the node's data directory.
+fn snap(storage: &[PathBuf]) -> Option<Finding> {
+    let root = storage.iter().find(|path| path.starts_with("/var/snap"))?;
+    let root = root.display();
+    Some(Finding::problem(
+        SUBJECT,
+        format!("Docker is a snap ({root}), which cannot mount the files of tasks"),
+        "save its volumes, run `snap remove docker`, and install the package docker.io",
+    ))
+}
+
+/// Only a warning, because a chain of the user may accept the packets.
+fn dropped_packets() -> Finding {
+    Finding::warning(
+        "firewall",
+        "the chain FORWARD of iptables has the policy DROP and lacks Docker's rules: containers do not reach \
+         other hosts or the internet directly",
+        "restart Docker; with its firewall backend nftables, run `iptables -P FORWARD ACCEPT` and restrict \
+         forwarding with nftables",
+    )
 }
 
 fn judge(need: Need, version: Result<&str, &str>) -> Finding {
@@ -117,6 +143,14 @@ fn is_new_enough(version: &str) -> bool {
 mod tests {
     use super::super::Level;
     use super::*;
+
+    #[test]
+    fn the_snap_is_refused() {
+        let found = snap(&["/var/snap/docker/common/var-lib-docker".into()]).unwrap();
+        assert_eq!(found.level, Level::Problem);
+        assert!(found.remedy.ends_with("docker.io"), "{found:?}");
+        assert!(snap(&["/var/lib/docker".into(), "/var/snapshots".into()]).is_none());
+    }
 
     #[test]
     fn engines_are_judged_by_version_and_need() {

@@ -111,16 +111,27 @@ pub(super) fn own(listed: &str) -> impl Iterator<Item = &str> {
     rules.filter(|rule| rule.starts_with("-i swl-") && rule.contains(&format!("{COMMENT} -j ")))
 }
 
+/// Whether the chain FORWARD, as `iptables -S` lists it, drops by default and has no rule that accepts for the engine.
+/// The jump to DOCKER-USER does not count: it stays after a switch to nftables.
+pub(super) fn drops_forwarded(listed: &str) -> bool {
+    let accepts = |rule: &str| {
+        let target = rule.rsplit_once(" -j ").map(|(_, target)| target);
+        !rule.contains(COMMENT) && matches!(target, Some("DOCKER" | "DOCKER-FORWARD" | "ACCEPT"))
+    };
+    listed.contains("-P FORWARD DROP") && !listed.lines().any(accepts)
+}
+
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use swarmlet_proto::bridge::PREFIX;
 
     use super::*;
 
     const WITHIN: &str = "-i swl-a -o swl-a -m comment --comment swarmlet -j ACCEPT";
 
-    fn wanted(chain: Chain, listed: &str, bridges: usize) -> Vec<String> {
-        let names = ["swl-a", "swl-b"].map(|name| Bridge {
+    /// The second one is internal.
+    pub(crate) fn bridges() -> [Bridge; 2] {
+        ["swl-a", "swl-b"].map(|name| Bridge {
             name: name.to_owned(),
             range: swarmlet_bpf::Range {
                 base: [10, 208, 0, 0].into(),
@@ -128,8 +139,11 @@ mod tests {
             },
             address: [10, 208, 0, 2].into(),
             is_internal: name == "swl-b",
-        });
-        let rules = chain.wanted(listed, &names[..bridges]).into_iter();
+        })
+    }
+
+    fn wanted(chain: Chain, listed: &str, count: usize) -> Vec<String> {
+        let rules = chain.wanted(listed, &bridges()[..count]).into_iter();
         rules.map(|(add, rule)| format!("{add} {rule}")).collect()
     }
 
@@ -152,6 +166,21 @@ mod tests {
         assert_eq!(wanted(Chain::Forward, "-P FORWARD ACCEPT\n", 1), [""; 0]);
         let rules = wanted(Chain::Forward, "-P FORWARD DROP\n", 1);
         assert_eq!(rules, [format!("-A {WITHIN}")]);
+    }
+
+    #[test]
+    fn a_policy_of_drop_needs_the_rules_of_the_engine() {
+        for (policy, rule, expected) in [
+            ("DROP", "-j DOCKER-USER", true),
+            ("DROP", WITHIN, true),
+            ("DROP", "-j DOCKER-FORWARD", false),
+            ("DROP", "-o docker0 -j DOCKER", false),
+            ("DROP", "-i swl-+ -j ACCEPT", false),
+            ("ACCEPT", "-j DOCKER-USER", false),
+        ] {
+            let listed = format!("-P FORWARD {policy}\n-A FORWARD {rule}\n");
+            assert_eq!(drops_forwarded(&listed), expected, "{listed}");
+        }
     }
 
     #[test]
