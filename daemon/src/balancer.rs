@@ -90,6 +90,7 @@ pub(crate) struct Balancer {
     condition: watch::Receiver<Condition>,
     pid: Arc<AtomicU32>,
     failed_hosts: watch::Sender<Vec<String>>,
+    bypassed_hosts: watch::Sender<Vec<String>>,
     /// Its relay runs in the balancer's process. Otherwise the reason why there is none.
     network: Result<Arc<ContainerNetwork>, String>,
     kernel_path: Arc<Forwarder>,
@@ -153,11 +154,12 @@ impl Balancer {
         let (reports_out, reports) = watch::channel(SinkReport::default());
         let (condition_out, condition) = watch::channel(Condition::Down);
         let pid = Arc::new(AtomicU32::new(0));
-        let failed_hosts = watch::Sender::default();
+        let (failed_hosts, bypassed_hosts) = (watch::Sender::default(), watch::Sender::default());
         let control = launch.layout.lb_socket().into();
         let owner = Owner {
             pid: pid.clone(),
             failed_hosts: failed_hosts.clone(),
+            bypassed_hosts: bypassed_hosts.clone(),
             launch,
             http_port,
             table: None,
@@ -181,6 +183,7 @@ impl Balancer {
             condition,
             pid,
             failed_hosts,
+            bypassed_hosts,
             network,
             kernel_path: Arc::new(kernel_path),
             control,
@@ -216,6 +219,11 @@ impl Balancer {
     /// Announces the nodes to which a client's connect has just failed.
     pub(crate) fn failed_hosts(&self) -> watch::Sender<Vec<String>> {
         self.failed_hosts.clone()
+    }
+
+    /// The nodes whose tasks the balancer reaches only through the relay.
+    pub(crate) fn bypassed_hosts(&self) -> watch::Sender<Vec<String>> {
+        self.bypassed_hosts.clone()
     }
 
     /// The balancer's current condition and its changes.

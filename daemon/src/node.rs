@@ -313,5 +313,6 @@ fn watched(layout: &Layout, balancer: &Balancer) -> Watched {
         processes: vec![("balancer".to_owned(), balancer.pid())],
         alarms: Alarms::of_process(),
         failed_nodes: balancer.failed_hosts(),
+        bypassed_nodes: balancer.bypassed_hosts(),
     }
 }

@@ -494,6 +494,7 @@ impl Balancer {
                 .collect(),
             splits: self.shared.splits.load().counts(),
             failed_hosts: self.hosts.take_failed(),
+            bypassed_hosts: self.hosts.bypassed(),
             avoided: self.avoided(),
             extension: None,
         }

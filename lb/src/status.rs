@@ -121,6 +121,9 @@ pub struct Summary {
     /// The hosts to which a direct connect has failed since the last summary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_hosts: Vec<String>,
+    /// The hosts whose endpoints accept connections only through the extension.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bypassed_hosts: Vec<String>,
     /// The avoided endpoints, by their labels. Those of the extension's services are included.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<(String, OutlierReason)>,

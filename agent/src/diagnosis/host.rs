@@ -206,6 +206,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let watched = Watched {
             failed_nodes: watch::Sender::default(),
+            bypassed_nodes: watch::Sender::default(),
             alarms: crate::Alarms::default(),
             disks: vec![
                 (DiskUser::State, dir.path().to_owned()),

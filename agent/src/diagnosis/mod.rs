@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use swarmlet_core::diagnosis::{self, Failing, Observation, Peer, ProbedPort};
 use swarmlet_core::model::{
-    DiskUser, NodeId, NodeProblem, Place, Problem, ProblemKind, RuntimeKind,
+    Closed, DiskUser, NodeId, NodeProblem, Place, Problem, ProblemKind, RuntimeKind,
 };
 use swarmlet_proto::beat;
 use swarmlet_proto::clock;
@@ -57,6 +57,8 @@ pub struct Watched {
     pub alarms: Alarms,
     /// Announces the ids of the nodes to which traffic has failed. Their ports are tried at once.
     pub failed_nodes: watch::Sender<Vec<String>>,
+    /// The ids of the nodes whose tasks the balancer reaches only through the relay.
+    pub bypassed_nodes: watch::Sender<Vec<String>>,
 }
 
 /// What a manager has reported about the cluster.
@@ -161,6 +163,7 @@ impl Watcher {
         let (results, mut finished) = mpsc::channel(RESULTS);
         let mut targets = Targets::default();
         let mut failed_nodes = self.watched.failed_nodes.subscribe();
+        let mut bypassed_nodes = self.watched.bypassed_nodes.subscribe();
         let (mut beat_at, mut tick_at) = (Instant::now(), Instant::now());
         let mut named = BTreeSet::new();
         self.told.mark_changed();
@@ -194,8 +197,13 @@ impl Watcher {
                     let failed = failed_nodes.borrow();
                     targets.doubt(|it| failed.iter().any(|id| id == it.node.as_str()));
                 }
-                Some(result) = finished.recv() => {
-                    let probe::Finished { target, begun, outcome } = result;
+                Ok(()) = bypassed_nodes.changed() => {
+                    targets.doubt(|it| self.is_bypassed(it));
+                }
+                Some(probe::Finished { target, begun, mut outcome }) = finished.recv() => {
+                    if outcome.is_ok() && self.is_bypassed(&target) {
+                        outcome = Err(Closed::Dropped);
+                    }
                     if !targets.finished(&target, begun, outcome) {
                         continue;
                     }
@@ -210,6 +218,15 @@ impl Watcher {
             seen.disks.extend_from_slice(&mounts.borrow());
             self.publish(&targets, seen, now);
         }
+    }
+
+    /// Whether these are task ports that the balancer has found closed. An attempt ends at the other host itself, so it
+    /// passes a firewall that drops only forwarded packets. For a silent node, the leader needs the attempt's own result.
+    fn is_bypassed(&self, target: &Target) -> bool {
+        let is_listed = |ids: &[String]| ids.iter().any(|id| id == target.node.as_str());
+        target.port == ProbedPort::Tasks
+            && is_listed(&self.watched.bypassed_nodes.borrow())
+            && !self.silent().contains(&target.node)
     }
 
     fn is_manager(&self) -> bool {

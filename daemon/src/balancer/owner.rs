@@ -50,6 +50,7 @@ pub(super) struct Owner {
     pub(super) condition: watch::Sender<Condition>,
     pub(super) pid: Arc<AtomicU32>,
     pub(super) failed_hosts: watch::Sender<Vec<String>>,
+    pub(super) bypassed_hosts: watch::Sender<Vec<String>>,
     /// Raised while the listening process should have its own unit, and has none.
     pub(super) without_unit: Alarm,
     /// Raised while the listening process is outdated, and could not be replaced.
@@ -297,6 +298,10 @@ impl Owner {
         let summary = link.summary().await?;
         if !summary.failed_hosts.is_empty() {
             self.failed_hosts.send_replace(summary.failed_hosts.clone());
+        }
+        if *self.bypassed_hosts.borrow() != summary.bypassed_hosts {
+            self.bypassed_hosts
+                .send_replace(summary.bypassed_hosts.clone());
         }
         let forwarded = self.forwarded.borrow_and_update().clone();
         let mut errors = summary.port_errors.clone();

@@ -101,6 +101,15 @@ impl Hosts {
         failed.map(|(id, _)| id.clone()).collect()
     }
 
+    /// The hosts that are reached through the extension. Without a public endpoint, no probe could show that the direct
+    /// way is open again.
+    pub(crate) fn bypassed(&self) -> Vec<String> {
+        let is_probed = |host: &Host| host.lock_witnesses().iter().any(|it| !it.is_private);
+        let hosts = self.asked.values().map(|asked| &asked.host);
+        let bypassed = hosts.filter(|host| host.is_bypassed() && is_probed(host));
+        bypassed.map(|host| host.id.clone()).collect()
+    }
+
     /// Starts probing new hosts and stops probing hosts that are no longer in
     /// the table.
     pub(crate) fn take_over(&mut self, table: &Table, shared: &Arc<Shared>, told: &WeakHandle) {
@@ -333,6 +342,7 @@ impl Prober {
         if !host.set_bypassed(way == Way::Bypass) {
             return;
         }
+        self.shared.events.publish_change();
         match way {
             Way::Direct => {
                 tracing::info!(host = host.id, "direct connections to the host work again");

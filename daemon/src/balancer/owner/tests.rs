@@ -28,6 +28,7 @@ fn owner(layout: Layout, relayed: watch::Receiver<Relayed>) -> Owner {
         condition: watch::Sender::new(Condition::Down),
         pid: Arc::default(),
         failed_hosts: watch::Sender::default(),
+        bypassed_hosts: watch::Sender::default(),
         without_unit: Alarm::new(Duty::BalancerUnit),
         outdated: Alarm::new(Duty::BalancerUpgrade),
     }

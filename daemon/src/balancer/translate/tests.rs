@@ -104,6 +104,7 @@ fn reports_sum_up_what_drains() {
     };
     let summary = |version| Summary {
         failed_hosts: Vec::new(),
+        bypassed_hosts: Vec::new(),
         table_version: version,
         port_errors: vec![PortError {
             listen: 81.into(),
