@@ -42,8 +42,10 @@ class Tools(unittest.TestCase):
         soon(lambda: len(running("shop_web") + running("shop_proxy")) == 4)
 
     def test_traefik_reaches_every_task_at_its_own_address(self):
-        self.assertGreater(get("/v1.24/version")["ApiVersion"], "1.29")
-        networks = {one["Id"]: one["Name"] for one in get("/v1.24/networks", scope="swarm")}
+        # The engine answers these two calls, and new engines refuse version 1.24.
+        oldest = max("1.24", get("/version")["MinAPIVersion"])
+        self.assertGreater(get(f"/v{oldest}/version")["ApiVersion"], "1.29")
+        networks = {one["Id"]: one["Name"] for one in get(f"/v{oldest}/networks", scope="swarm")}
         [service] = [one for one in get("/v1.24/services") if PORT_LABEL in one["Spec"]["Labels"]]
         proxy, port = container(running("shop_proxy")[0]), service["Spec"]["Labels"][PORT_LABEL]
 
