@@ -166,10 +166,10 @@ test: ## Fast and loopback tests, packets on the kernel path, and a tour of the 
 	$(call stages,test-prepare static test-fast test-loopback test-packets test-tour)
 
 test-long: ## All tests that `make test` leaves out, except those on virtual machines (needs root or sudo, and micromamba).
-	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts)
+	$(call stages,test-prepare-long test-simulation test-slow test-programs test-s3 test-kernel test-docker test-other-hosts test-sid-engine)
 
 test-hosts: ## All tests that need root: those of `make test` and of `make test-long`.
-	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts)
+	$(call stages,test-prepare-long test-packets test-tour test-kernel test-docker test-other-hosts test-sid-engine)
 
 # Only this selects a package: the unit tests of the workspace would need all crates.
 # With seed 1, the mixed simulation would continue until all features have met.
@@ -249,6 +249,14 @@ test-share: ## `make test-long` with today's quarter of its tests on hosts. SHAR
 test-other-hosts:
 	$(CARGO) build --workspace --locked --bin bench
 	$(RUN_AS_ROOT) $(HOST_TESTS:%=--test %) -- $(if $(SHARE),$$($(SHARE_OF_MODULES))) $(TOUR:%=--skip %) --test-threads=$(HOST_THREADS)
+
+.PHONY: test-sid-engine
+ON_SID_ENGINE = , "env", "PATH=/var/cache/swarmlet-tests/engine:$(PATH):/usr/sbin:/sbin", "SWARMLET_TEST_STORE=containerd"
+SID_ENGINE_TESTS = tour:: engines:: from_source:: updates::images:: faults::registry::
+test-sid-engine: ## The tour and the tests of images on the Docker of Debian sid, with the containerd image store.
+	integration-tests/install-prerequisites engine
+	$(BUILD) --bins --test clusters
+	$(RUN) $(call runner,$(ON_SID_ENGINE)) --test clusters -- $(SID_ENGINE_TESTS) --test-threads=1
 
 # Unit tests of the benchmarks and of other programs. They would make the build of `make test` longer.
 test-programs:

@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal};
+use serde_json::json;
 
 use crate::{
     Namespace, Process,
@@ -109,6 +110,12 @@ impl Engine {
         })
     }
 
+    /// Whether `SWARMLET_TEST_STORE=containerd` asks for containerd's image store. Engines before Docker 24 ignore this.
+    #[must_use]
+    pub fn wants_containerd_store() -> bool {
+        std::env::var("SWARMLET_TEST_STORE").is_ok_and(|store| store == "containerd")
+    }
+
     /// The engine's API socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
@@ -200,13 +207,13 @@ impl Engine {
     /// HTTP.
     fn write_configuration(&self) -> Result<()> {
         let live_restore = self.live_restore.load(Ordering::Relaxed);
-        let configuration = format!(
-            "{{\"insecure-registries\": [\"{SWITCHED}\"], \"live-restore\": {live_restore}}}\n"
-        );
-        Ok(fs::write(
-            self.directory.join("daemon.json"),
-            configuration,
-        )?)
+        let mut configuration =
+            json!({"insecure-registries": [SWITCHED], "live-restore": live_restore});
+        if Self::wants_containerd_store() {
+            configuration["features"] = json!({"containerd-snapshotter": true});
+        }
+        let path = self.directory.join("daemon.json");
+        Ok(fs::write(path, configuration.to_string())?)
     }
 
     fn start_dockerd(&self, namespace: &Namespace) -> Result<()> {

@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     future::pending,
-    io,
+    io::{self, Write},
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread::JoinHandle,
@@ -22,6 +22,7 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, header},
     response::Response,
 };
+use flate2::{Compression, write::GzEncoder};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -33,6 +34,7 @@ const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 const CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar";
+const GZIP_LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 const BLOB: &str = "application/octet-stream";
 
 /// Requests for repositories with this prefix never get an answer.
@@ -111,8 +113,26 @@ impl Registry {
     ///
     /// If the archive of the image cannot be created.
     pub fn push(&self, name: &str, image: &Image, version: u32) -> Result<String> {
-        let layer = image.archive()?;
+        self.push_as(name, image, version, LAYER)
+    }
+
+    /// The same with a compressed layer, as public registries have.
+    ///
+    /// # Errors
+    ///
+    /// If the archive of the image cannot be created.
+    pub fn push_compressed(&self, name: &str, image: &Image, version: u32) -> Result<String> {
+        self.push_as(name, image, version, GZIP_LAYER)
+    }
+
+    fn push_as(&self, name: &str, image: &Image, version: u32, kind: &str) -> Result<String> {
+        let mut layer = image.archive()?;
         let diff = digest_of(&layer);
+        if kind == GZIP_LAYER {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+            encoder.write_all(&layer)?;
+            layer = encoder.finish()?;
+        }
         let configuration = json!({
             "architecture": go_architecture(),
             "os": "linux",
@@ -127,7 +147,7 @@ impl Registry {
             "history": [{"created_by": "a test"}],
         });
         let mut shelves = lock(&self.shelves);
-        let layer = shelves.put(BLOB, LAYER, layer);
+        let layer = shelves.put(BLOB, kind, layer);
         let configuration = shelves.put(BLOB, CONFIGURATION, text(&configuration));
         let manifest = json!({
             "schemaVersion": 2,

@@ -130,11 +130,7 @@ fn an_image_that_is_missing_or_denied_or_stalls_harms_nothing_else() {
     assert!(late.stderr.contains(reason), "{late:?}");
     late.success().unwrap();
 
-    check_pauses(
-        &cluster,
-        &registry.reference("missing:1"),
-        "manifest unknown",
-    );
+    check_pauses(&cluster, &registry.reference("missing:1"), "not found");
     let denied = "no basic auth credentials";
     check_pauses(&cluster, &private.reference("app:1"), denied);
     check_pace(&registry);
