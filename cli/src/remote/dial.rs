@@ -135,6 +135,7 @@ async fn dial(host: &SshHost, is_only: bool) -> Result<Stream, Failure> {
             format!("check whether `{}` works", host.login()),
         ))
     })?;
+    running.note_login();
     match greeting.obstacle() {
         Some(reason) if !is_only => Err(Failure::new(reason, "name a manager instead")),
         _ => {

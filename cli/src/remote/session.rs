@@ -108,7 +108,7 @@ impl Session {
         loop {
             line.clear();
             match self.running.stdout.read_until(b'\n', &mut line).await {
-                Ok(1..) => {}
+                Ok(1..) => self.running.note_login(),
                 Ok(0) | Err(_) => return Err(self.running.failure().await),
             }
             let line = String::from_utf8_lossy(&line);

@@ -45,13 +45,28 @@ const KEPT: usize = 16 << 10;
 /// the host is lost. A killed `ssh` sends no disconnect, so a session of Systems Manager would stay for 20 minutes.
 pub(super) struct Running {
     host: SshHost,
-    child: Child,
+    process: Process,
     pub(super) stdin: ChildStdin,
     pub(super) stdout: BufReader<ChildStdout>,
     messages: Arc<Messages>,
     reader: JoinHandle<()>,
     /// The key for an instance on AWS.
     _key: Option<tempfile::TempDir>,
+}
+
+/// An `ssh` does not read its input before the login is complete, so one that hangs there must be killed.
+struct Process {
+    child: Child,
+    is_killed_on_drop: bool,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if self.is_killed_on_drop {
+            // This fails only if the process has ended.
+            let _ = self.child.start_kill();
+        }
+    }
 }
 
 /// What `ssh` and the script write to standard error.
@@ -109,7 +124,10 @@ impl Running {
         Ok(Self {
             host: host.clone(),
             _key: key,
-            child,
+            process: Process {
+                child,
+                is_killed_on_drop: host.cluster.is_none(),
+            },
             stdin,
             stdout: BufReader::new(stdout),
             reader: tokio::spawn(read(stderr, messages.clone())),
@@ -117,9 +135,14 @@ impl Running {
         })
     }
 
+    /// Notes that the script has answered. From now on, `ssh` exits by itself at the end of its input.
+    pub(super) fn note_login(&mut self) {
+        self.process.is_killed_on_drop = false;
+    }
+
     /// Explains why the script has ended, after its output has.
     pub(super) async fn failure(&mut self) -> Failure {
-        let status = match timeout(END, self.child.wait()).await {
+        let status = match timeout(END, self.process.child.wait()).await {
             Ok(Ok(status)) => status.code(),
             Ok(Err(_)) | Err(_) => None,
         };
@@ -133,7 +156,7 @@ impl Running {
     /// The input and output of the script, for a connection that lasts as long as they are used.
     pub(super) fn into_stream(self) -> Stream {
         let Self {
-            mut child,
+            mut process,
             stdin,
             stdout,
             messages,
@@ -141,7 +164,7 @@ impl Running {
         } = self;
         // From now on, a message says why the connection breaks.
         messages.is_passed_on.store(true, Ordering::Relaxed);
-        tokio::spawn(async move { child.wait().await });
+        tokio::spawn(async move { process.child.wait().await });
         tokio::io::join(stdout, stdin)
     }
 }
