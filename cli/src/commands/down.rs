@@ -107,6 +107,8 @@ async fn look(host: &SshHost) -> Result<Option<Leaving<'_>>, (&SshHost, Failure)
         eprintln!("{host}: swarmlet is not installed");
         return Ok(None);
     }
+    // Its membership is unknown, so it would be removed without leaving its cluster.
+    facts.require_started().map_err(|failure| (host, failure))?;
     Ok(Some(Leaving {
         host,
         session,

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use serde::Deserialize;
 use swarmlet_core::model::Role;
 
+use crate::remote::Failure;
+
 /// A host as `up` finds it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Facts {
@@ -55,6 +57,17 @@ struct Info {
 }
 
 impl Facts {
+    /// Refuses a host whose daemon has not restored its node yet.
+    pub(crate) fn require_started(&self) -> Result<(), Failure> {
+        if !self.is_starting {
+            return Ok(());
+        }
+        Err(Failure::new(
+            "the swarmlet daemon of the host is starting",
+            "try again in a moment; if it waits for its address, `swarmlet doctor` on the host says what to do",
+        ))
+    }
+
     /// Reads the output of the task `facts`: a word and its value in each line.
     pub(crate) fn parse(text: &str) -> Self {
         let mut facts = Self::default();

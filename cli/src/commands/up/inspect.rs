@@ -38,10 +38,7 @@ pub(super) async fn inspect<'a>(
     let one = |failure| vec![failure];
     let mut session = Session::start(host).map_err(one)?;
     let facts = Facts::parse(&session.done("facts").await.map_err(one)?);
-    if facts.is_starting {
-        let what = "the swarmlet daemon of the host is starting";
-        return Err(one(Failure::new(what, "try again in a moment")));
-    }
+    facts.require_started().map_err(one)?;
     let delivery = delivery(&facts, programs).map_err(one)?;
     let sent = match delivery {
         Delivery::Install(number) | Delivery::Upgrade(number) => Some(&programs[number]),
