@@ -4,6 +4,7 @@
 //! |---|---|
 //! | has the last address | keeps it |
 //! | has a new address on the same interface, or another `--listen-addr` | takes that |
+//! | has several new addresses on it | waits for [`PATIENCE`], and then takes the first |
 //! | has only other addresses that the interface had before | waits for [`PATIENCE`], and then takes the only one |
 //! | has no address on that interface, or only a public one for a private one | waits without a limit |
 //!
@@ -117,7 +118,10 @@ fn after_restart(
     let new = Vec::from_iter(candidates.iter().filter(is_new).copied());
     match (new.as_slice(), candidates.as_slice()) {
         ([only], _) => Some(SocketAddr::new(*only, before.port())),
-        (_, [only]) if waited >= PATIENCE => Some(SocketAddr::new(*only, before.port())),
+        _ if waited < PATIENCE => None,
+        (_, [only]) => Some(SocketAddr::new(*only, before.port())),
+        // The kernel lists the primary address of an interface first.
+        ([first, ..], _) => Some(SocketAddr::new(*first, before.port())),
         _ => None,
     }
 }
@@ -166,6 +170,12 @@ mod tests {
         check(&last, ANY, "wg0=100.77.0.2/32", "- 100.77.0.2:9");
         let changed = "wg0=100.77.0.2/32 wg0=10.77.0.3/32";
         check(&last, ANY, changed, "10.77.0.3:9 10.77.0.3:9");
+        check(
+            &last,
+            ANY,
+            "wg0=10.77.0.3/32 wg0=10.77.0.4/32",
+            "- 10.77.0.3:9",
+        );
         check(&last, "100.77.0.1:2377", changed, "- -");
         check(&last, "127.0.0.2:2377", "", "127.0.0.2:9 127.0.0.2:9");
         check(&record("[fd77::1]:9"), ANY, "wg0=2001:db8::1/64", "- -");
