@@ -101,6 +101,8 @@ fn read(
         match Saved::describe(docker.temporary_file()?, root, fetch) {
             // A policy of the engine may forbid loads.
             Err(DockerError::Failed(_)) => {}
+            // An engine may leave the blobs out of such an export.
+            Ok(saved) if saved.images().is_err() => {}
             described => return described,
         }
     }
