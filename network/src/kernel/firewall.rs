@@ -96,7 +96,7 @@ fn update(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
 /// Docker 29 can work with nftables alone. It then separates networks, but does not keep an internal one from its host.
 fn without_iptables(chain: Chain, bridges: &[Bridge]) -> io::Result<()> {
     if chain == Chain::Host && bridges.iter().any(|bridge| bridge.is_internal) {
-        let reason = "iptables is not installed, so internal networks reach the ports of this host: install it";
+        let reason = "iptables is not installed, so internal networks reach the ports of this host: install it, or add its directory to the daemon's PATH";
         return Err(io::Error::other(reason));
     }
     Ok(())
