@@ -253,3 +253,24 @@ fn a_single_host_passes_what_it_can_and_a_taken_port_of_a_test_keeps_it_healthy(
     })?;
     script(host, "curl --fail --silent http://127.0.0.1:2378/healthz").map(drop)
 }
+
+#[test]
+fn a_test_whose_stack_is_removed_has_no_result() -> Result<()> {
+    let tested = Tested::start(1, 1)?;
+    let [host] = tested.hosts();
+    host.spawn("removed", swarmlet_binary()?, &["selftest", "--idle"])?;
+    wait_until(RUN_LIMIT, "a server", || {
+        Ok(script(host, "s service ls")?
+            .contains("_server-1")
+            .then_some(()))
+    })?;
+    script(host, "s stack rm --yes $(s stack ls --quiet)")?;
+    let said = wait_until(LATER, "the end of the test", || {
+        Ok(Some(fs::read_to_string(host.log("removed"))?).filter(|said| said.contains("Error:")))
+    })?;
+    assert!(
+        said.contains("has no result: another command has removed") && !said.contains("cause:"),
+        "{said}"
+    );
+    tested.wait_until_nothing_is_left(LATER)
+}

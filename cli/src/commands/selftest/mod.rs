@@ -31,13 +31,14 @@ mod workloads;
 
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use swarmlet_core::model::{Forward, Node, Role};
 use swarmlet_core::selftest::{LEASE, SCHEMA};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::deploy::outcome::INTERRUPTED;
 use crate::args::{Format, SelftestArgs};
+use crate::client::Client;
 use crate::output::{counted, natural, print};
 use crate::remote::Target;
 use crate::waiting::Wait;
@@ -85,7 +86,7 @@ struct Run<'a> {
 /// Runs the self-test, and prints its report.
 ///
 /// # Errors
-/// The test cannot begin. Any later failure is in the report and in the exit code.
+/// The test cannot begin, or loses its stack. Any other failure is in the report and in the exit code.
 pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode> {
     let client = target.connect().await?;
     let mut nodes = Vec::from_iter(client.nodes_by_id().await?.into_values());
@@ -123,12 +124,19 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
         entry_points: &entry_points,
     };
     let mut checks = Vec::new();
+    let mut loss = None;
     let result = tokio::select! {
         biased;
         () = interrupted(&mut signals) => None,
-        error = stack.keep_alive() => Some(Err(error)),
+        error = stack.keep_alive() => {
+            loss = Some(error);
+            Some(Ok(()))
+        }
         result = run.check_all(&mut checks) => Some(result),
     };
+    if result.is_some() && loss.is_none() && stack.is_removed().await {
+        loss = Some(anyhow!(stack::REMOVED));
+    }
     eprintln!("Removing the test.");
     let removal = tokio::select! {
         () = interrupted(&mut signals) => None,
@@ -142,6 +150,9 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
         eprintln!("The test was interrupted, and has no result. {rest}");
         return Ok(ExitCode::from(INTERRUPTED));
     };
+    if let Some(error) = loss {
+        return Err(error.context("the test has no result"));
+    }
     checks.extend(result.err().map(|error| {
         Subject::Run.failed(
             &[],
@@ -151,6 +162,16 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
     }));
     checks.push(clean_up(removal));
     run.report(checks)
+}
+
+/// Ends the run with this stack as its own client would. Removing its objects one by one would race with the leader.
+///
+/// # Errors
+/// The leader has not removed everything in time.
+pub(super) async fn remove(client: &Client, name: &str) -> Result<()> {
+    let mut stack = Stack::new(client, LEASE)?;
+    name.clone_into(&mut stack.name);
+    stack.remove().await
 }
 
 async fn interrupted([interrupt, terminate]: &mut [Signal; 2]) {

@@ -1,5 +1,6 @@
 //! The temporary stack of a self-test: its lease, its services, and its end.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::{Duration, SystemTime};
@@ -15,7 +16,7 @@ use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use super::protocol::{TASK_VARIABLE, digest, random_bytes};
-use crate::client::{Client, ClientError, call, repeat};
+use crate::client::{Client, ClientError, call, has_seen_stale, repeat};
 use crate::waiting::Wait;
 
 /// The network of the servers between which payloads travel. It is first by name, so it has their published ports.
@@ -27,6 +28,11 @@ pub(super) const OTHER_NETWORK: &str = "other";
 /// Three renewals fit into a lease, so one may wait for an election.
 const RENEW_EVERY: Duration = Duration::from_secs(25);
 
+/// How often a run checks that its services still exist.
+const WATCH_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) const REMOVED: &str = "another command has removed the test's stack";
+
 const POLL: Duration = Duration::from_millis(400);
 
 /// One run of the self-test.
@@ -37,6 +43,8 @@ pub(super) struct Stack<'a> {
     pub(super) token: String,
     /// The time for one step, such as the start of a service.
     pub(super) timeout: Duration,
+    /// The names of the services that it has created.
+    services: RefCell<Vec<String>>,
 }
 
 impl<'a> Stack<'a> {
@@ -51,6 +59,7 @@ impl<'a> Stack<'a> {
             name: selftest::stack_name(number),
             token,
             timeout,
+            services: RefCell::default(),
         })
     }
 
@@ -66,18 +75,33 @@ impl<'a> Stack<'a> {
             .await
     }
 
-    /// Renews the lease until that is no longer possible.
+    /// Whether somebody has removed one of its services. All later failures would have wrong causes.
+    pub(super) async fn is_removed(&self) -> bool {
+        let created = self.services.borrow().clone();
+        let Ok(services) = self.client.services().await else {
+            return false;
+        };
+        !has_seen_stale()
+            && created
+                .iter()
+                .any(|name| services.iter().all(|service| service.spec.name != *name))
+    }
+
+    /// Renews the lease until the stack is lost, and returns the reason.
     pub(super) async fn keep_alive(&self) -> anyhow::Error {
         // Unlike the monotonic clock, this one also runs while the computer is suspended.
         let mut renewed = SystemTime::now();
         loop {
-            sleep(POLL).await;
+            sleep(WATCH_EVERY).await;
             let (now, age) = (SystemTime::now(), renewed.elapsed().unwrap_or(RENEW_EVERY));
-            if age >= LEASE - POLL * 10 {
+            if age >= LEASE - WATCH_EVERY {
                 return anyhow!(
                     "this command has not reached the leader for {} s, so the leader removes the test",
                     age.as_secs()
                 );
+            }
+            if self.is_removed().await {
+                return anyhow!(REMOVED);
             }
             if age >= RENEW_EVERY && self.renew().await.is_ok() {
                 renewed = now;
@@ -145,6 +169,7 @@ impl<'a> Stack<'a> {
             images: None,
         };
         call(self.client.control().create_service(request)).await?;
+        self.services.borrow_mut().push(spec.name);
         self.running(key, |_| true).await
     }
 

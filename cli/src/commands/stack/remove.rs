@@ -57,6 +57,10 @@ async fn remove(client: &Client, removal: &Removal<'_>, args: &StackRmArgs) -> R
             "not confirmed; stack {name} stays"
         );
     }
+    if swarmlet_core::selftest::run_of(&format!("{name}_")) == Some(name) {
+        crate::commands::selftest::remove(client, name).await?;
+        return report("stack", name, &"removed");
+    }
     for service in &services {
         let request = v1::RemoveServiceRequest {
             id: service.id.to_string(),
