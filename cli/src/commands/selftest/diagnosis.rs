@@ -119,10 +119,10 @@ fn closed(path: &PathEvidence<'_>, trial: Trial) -> Option<Advice> {
     if trial == Trial::TaskPort && path.works(Trial::ProbePort) == Some(true) {
         return Some(Advice::new(
             format!(
-                "the firewall of {to} drops packets that are forwarded to its containers, so {effect}"
+                "the firewall of {to} drops packets that are forwarded to its containers, or IP forwarding is off there, so {effect}"
             ),
             format!(
-                "unless this is intended, accept TCP {ports} in the chains FORWARD and DOCKER-USER, or the nftables hook `forward`, on {to}"
+                "unless this is intended, accept TCP {ports} in the chains FORWARD and DOCKER-USER, or the nftables hook `forward`, on {to}, and check `sysctl net.ipv4.ip_forward`"
             ),
         ));
     }
@@ -320,10 +320,10 @@ fn explain(
             {
                 Advice::new(
                     format!(
-                        "the firewall of {to} drops packets that are forwarded to its containers, so published UDP ports cannot work"
+                        "the firewall of {to} drops packets that are forwarded to its containers, or IP forwarding is off there, so published UDP ports cannot work"
                     ),
                     format!(
-                        "accept {ports} in the chains FORWARD and DOCKER-USER, or the nftables hook `forward`, on {to}"
+                        "accept {ports} in the chains FORWARD and DOCKER-USER, or the nftables hook `forward`, on {to}, and check `sysctl net.ipv4.ip_forward`"
                     ),
                 )
             }

@@ -39,7 +39,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::deploy::outcome::INTERRUPTED;
 use crate::args::{Format, SelftestArgs};
 use crate::client::Client;
-use crate::output::{counted, natural, print};
+use crate::output::{natural, print};
 use crate::remote::Target;
 use crate::waiting::Wait;
 use diagnosis::PublicUdp;
@@ -112,11 +112,7 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
     ];
     let stack = Stack::new(&client, args.timeout)?;
     stack.renew().await.context("cannot start the test")?;
-    eprintln!(
-        "Testing {} with the temporary stack {}.",
-        counted(nodes.len(), "host"),
-        stack.name
-    );
+    eprintln!("Starting the temporary stack {}.", stack.name);
     let run = Run {
         args,
         stack: &stack,
@@ -144,7 +140,7 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
     };
     let (Some(result), Some(removal)) = (result, &removal) else {
         let rest = match removal {
-            Some(Ok(())) => "Everything is removed.".to_owned(),
+            Some(Ok(())) => "Its stack is removed.".to_owned(),
             _ => format!("The leader removes the rest within {} s.", LEASE.as_secs()),
         };
         eprintln!("The test was interrupted, and has no result. {rest}");
@@ -185,7 +181,7 @@ fn clean_up(removal: &Result<()>) -> Check {
     match removal {
         Ok(()) => Subject::CleanUp.passed(
             &[],
-            "the stack is gone; each host removes the image within a minute",
+            "the stack is gone; each engine drops its image and networks soon after",
         ),
         Err(error) => {
             let advice = Advice::new(
@@ -200,7 +196,7 @@ fn clean_up(removal: &Result<()>) -> Check {
 impl Run<'_> {
     async fn check_all(&self, checks: &mut Vec<Check>) -> Result<()> {
         let (stack, nodes) = (self.stack, self.nodes);
-        let _wait = Wait::open("the checks");
+        let _wait = Wait::open("the checks of this step, each of which has a timeout");
         let admissions = Vec::from_iter(nodes.iter().map(|node| (node, hosts::admit(node))));
         let with = |status| {
             Vec::from_iter(
@@ -230,6 +226,12 @@ impl Run<'_> {
                 .any(|known| known.id == node.id)
         };
         let broken = Vec::from_iter(nodes.iter().filter(|node| !is_known(node)));
+        let left_out = "the checks that need containers leave this host out";
+        checks.extend(
+            broken
+                .iter()
+                .map(|node| Subject::Containers.skipped(&[node], left_out, "")),
+        );
         eprintln!("Sending payloads between the hosts.");
         let paths = paths::collect(stack, &tested, &broken, checks).await;
         checks.extend(diagnosis::judge(&paths, self.public_udp().await?));

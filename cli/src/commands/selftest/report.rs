@@ -12,11 +12,12 @@ use crate::version::OWN_VERSION;
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Subject {
     Hosts,
-    Containers,
-    Secret,
+    // These three explain most other failures.
     Ports,
     Mtu,
     Forwarding,
+    Containers,
+    Secret,
     ProxyTcp,
     ProxyUdp,
     RelayTcp,

@@ -303,10 +303,10 @@ pub(super) async fn no_probe(stack: &Stack<'_>, node: &Node, error: &anyhow::Err
     );
     let unknown = Advice::new(
         format!(
-            "{name} cannot open new connections to the managers on TCP {ports}, or its engine hangs"
+            "{name} cannot open new connections to the managers on TCP {ports}, large packets between them are dropped, or its engine hangs"
         ),
         format!(
-            "open TCP {ports} from {} to the managers, and run `swarmlet doctor` on the host",
+            "unless the checks of ports and MTU name the cause, open TCP {ports} from {} to the managers, and run `swarmlet doctor` on the host",
             node.description.address
         ),
     );
