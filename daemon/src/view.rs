@@ -19,10 +19,6 @@ use crate::balancer::Balancer;
 
 /// The phases of a daemon.
 #[derive(Clone)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a daemon is almost always active"
-)]
 pub(crate) enum Phase {
     /// The daemon is in no cluster.
     Inactive,
