@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 
 use crate::docker::{Docker, DockerError, failed};
 use crate::saved::{Descriptor, Image, ImageError, Layer, Saved};
+use crate::wrapper;
 
 /// An image that is ready to be sent.
 pub struct Export {
@@ -82,7 +83,7 @@ where
     let unread = saved.take_unread(layers.filter(|layer| lacking.contains(&layer.diff_id)));
     let docker = docker.clone();
     let export = spawn_blocking(move || {
-        saved.fetch(&docker, &unread, count)?;
+        wrapper::fetch(&mut saved, &docker, &unread, count)?;
         Ok(offer(saved, images, &lacking)?)
     });
     export.await.map_err(failed)?
@@ -97,7 +98,8 @@ fn read(
     count: impl Fn(u64),
 ) -> Result<Saved, DockerError> {
     if let Some(root) = root {
-        let fetch = |saved: &mut Saved, blobs: &[Descriptor]| saved.fetch(docker, blobs, |_| {});
+        let fetch =
+            |saved: &mut Saved, blobs: &[Descriptor]| wrapper::fetch(saved, docker, blobs, |_| {});
         match Saved::describe(docker.temporary_file()?, root, fetch) {
             // A policy of the engine may forbid loads.
             Err(DockerError::Failed(_)) => {}

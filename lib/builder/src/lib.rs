@@ -34,6 +34,7 @@ mod docker;
 mod export;
 mod ignore;
 mod saved;
+mod wrapper;
 
 pub use docker::{Docker, DockerError, ENGINE_BUILDER, Job, NO_CACHE_EXPORT};
 pub use export::{Export, export};

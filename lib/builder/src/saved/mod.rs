@@ -112,9 +112,9 @@ struct Manifest {
 /// A reference to a blob.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Descriptor {
-    digest: String,
+    pub(crate) digest: String,
     #[serde(default)]
-    size: u64,
+    pub(crate) size: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -141,7 +141,7 @@ impl Image {
 }
 
 impl Descriptor {
-    fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         format!("blobs/{}", self.digest.replacen(':', "/", 1))
     }
 }

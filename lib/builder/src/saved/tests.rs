@@ -118,7 +118,7 @@ fn an_image_is_described_without_its_layers_and_gets_them_one_by_one() {
     let root = top.manifests.unwrap().remove(0);
     let fetch = |saved: &mut Saved, blobs: &[Descriptor]| {
         let is_other = |path: &str| blobs.iter().all(|blob| blob.path() != path);
-        Ok(saved.append(&store[..], is_other)?)
+        saved.append(&store[..], is_other)
     };
     let mut saved = Saved::describe(tempfile::tempfile().unwrap(), root, fetch).unwrap();
     let images = saved.images().unwrap();
