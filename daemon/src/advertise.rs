@@ -1,15 +1,14 @@
 //! Chooses the address that other nodes use to reach this machine. [`restart`] keeps it afterwards.
 
-mod local;
 pub(crate) mod restart;
 
-use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context, Result, bail};
 use swarmlet_core::model::{Cidr, is_public};
 
-use self::local::Local;
+pub use crate::interfaces::is_own;
+use crate::interfaces::{self, Local};
 use crate::settings::address;
 
 /// Chooses the address that other nodes use to reach this one.
@@ -26,7 +25,7 @@ pub fn advertise(
 ) -> Result<SocketAddr> {
     if !requested.is_empty() {
         let chosen = address(requested, listen.port())
-            .or_else(|_| named(requested, listen.port(), &local::all()))
+            .or_else(|_| named(requested, listen.port(), &interfaces::all()))
             .with_context(|| format!("invalid --advertise-addr {requested}"))?;
         if chosen.ip().is_unspecified() {
             bail!("invalid --advertise-addr {requested}: other nodes must be able to reach it");
@@ -39,7 +38,7 @@ pub fn advertise(
     if let Some(source) = towards.and_then(source_towards) {
         return Ok(SocketAddr::new(source, listen.port()));
     }
-    let mut host = local::all();
+    let mut host = interfaces::all();
     host.retain(|local| !local.is_internal());
     Ok(SocketAddr::new(choose(host)?, listen.port()))
 }
@@ -57,13 +56,7 @@ pub(crate) fn check_listens(listen: IpAddr, advertised: IpAddr) -> Result<()> {
 
 /// The risk of advertising an address, and the remedy, if the address is public.
 pub fn exposure(address: IpAddr) -> Option<(String, String)> {
-    is_public(address).then(|| warning(address, &local::all()))
-}
-
-/// Whether an interface of this machine has the address.
-pub fn is_own(ip: IpAddr) -> bool {
-    let bound = UdpSocket::bind((ip, 0));
-    !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    is_public(address).then(|| warning(address, &interfaces::all()))
 }
 
 /// The address for `INTERFACE[:PORT]` or `CIDR[:PORT]`.
@@ -172,7 +165,7 @@ mod tests {
             ("eth0", "on interface eth0 (203.0.113.7 and 10.19.0.5)"),
             ("10.1.0.0/16", "of this machine (203.0.113.7/24 on eth0, "),
         ] {
-            let found = named(requested, 77, &local::parse(DROPLET));
+            let found = named(requested, 77, &interfaces::parse(DROPLET));
             let found = found.map_or_else(|error| error.to_string(), |it| it.to_string());
             assert!(found.contains(expected), "{requested}: {found}");
         }
@@ -180,19 +173,19 @@ mod tests {
 
     #[test]
     fn the_warning_names_the_private_address_of_another_interface() {
-        let (_, remedy) = warning([203, 0, 113, 7].into(), &local::parse(DROPLET));
+        let (_, remedy) = warning([203, 0, 113, 7].into(), &interfaces::parse(DROPLET));
         assert!(remedy.contains("--advertise-addr eth1;"), "{remedy}");
     }
 
     #[test]
     fn several_addresses_are_the_users_choice() {
-        let error = choose(local::parse("eth0=10.0.0.7/24 eth0=10.0.0.8/24")).unwrap_err();
+        let error = choose(interfaces::parse("eth0=10.0.0.7/24 eth0=10.0.0.8/24")).unwrap_err();
         assert_eq!(
             error.to_string(),
             "could not choose an IP address to advertise since this system has multiple addresses \
              on interface eth0 (10.0.0.7 and 10.0.0.8) - specify one with --advertise-addr"
         );
-        let error = choose(local::parse("eth0=10.0.0.7/24 eth1=10.1.0.7/24")).unwrap_err();
+        let error = choose(interfaces::parse("eth0=10.0.0.7/24 eth1=10.1.0.7/24")).unwrap_err();
         assert_eq!(
             error.to_string(),
             "could not choose an IP address to advertise since this system has multiple addresses \

@@ -5,6 +5,7 @@
 //!
 //! This crate makes no decisions about the cluster, and does not know the command line.
 
+mod address_wait;
 mod admission;
 mod advertise;
 mod backups;
@@ -20,6 +21,7 @@ mod gate;
 pub mod halt;
 mod health;
 mod http;
+mod interfaces;
 mod kernel_path;
 mod layout;
 mod local_balancer;

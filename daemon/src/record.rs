@@ -9,7 +9,7 @@ use swarmlet_core::model::RuntimeKind;
 use swarmlet_proto::durable::Unreadable;
 use swarmlet_proto::format;
 
-use crate::advertise::is_own;
+use crate::interfaces::is_own;
 
 /// The saved state of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,69 +13,17 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use swarmlet_core::model::is_public;
-use tokio::time::{Instant, sleep};
 
-use super::is_own;
-use super::local::{self, Local};
-use crate::daemon::{Daemon, INACTIVE};
+use crate::interfaces::{self, Local, is_own};
 use crate::record::{Interface, Leaving, NodeRecord};
-use crate::view::Phase;
 
 /// Tailscale sets its address only after its control server has answered, which may be long after the boot.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-const POLL: Duration = Duration::from_millis(500);
-
-impl Daemon {
-    /// Returns the record on disk with the node's present address, once there is one.
-    pub(crate) async fn await_address(&self) -> Result<NodeRecord> {
-        let begun = Instant::now();
-        loop {
-            let node = self.node.lock().await;
-            let last = self.layout.load()?.context(INACTIVE)?;
-            let (before, listen) = (last.advertise, self.settings.stored.listen);
-            if let Some(advertise) = after_restart(&last, listen, &local::all(), begun.elapsed()) {
-                if advertise != before {
-                    tracing::warn!(%before, now = %advertise, "the address of this machine changed: notifying the other nodes");
-                }
-                self.views.show(Phase::Starting);
-                return Ok(NodeRecord { advertise, ..last });
-            }
-            if self.views.now().waits_for().is_none() {
-                let reason = missing(&last);
-                tracing::warn!("{reason}");
-                self.views.show(Phase::Waiting(reason));
-            }
-            drop(node);
-            sleep(POLL).await;
-        }
-    }
-
-    /// Changes the record of a node that waits for its address, so that it starts. Does nothing to other nodes.
-    pub(crate) async fn end_wait(
-        &self,
-        change: impl FnOnce(&mut NodeRecord) -> Result<()>,
-    ) -> Result<()> {
-        if self.views.now().waits_for().is_none() {
-            return Ok(());
-        }
-        let _node = self.node.lock().await;
-        // The address may have come meanwhile.
-        if self.views.now().waits_for().is_some() {
-            let mut record = self.layout.load()?.context(INACTIVE)?;
-            change(&mut record)?;
-            self.layout.save(&record)?;
-            self.views.show(Phase::Starting);
-        }
-        Ok(())
-    }
-}
-
 /// The interface that has the address now.
 pub(crate) fn interface_of(address: IpAddr) -> Option<Interface> {
-    let host = local::all();
+    let host = interfaces::all();
     let name = &host.iter().find(|it| it.address() == address)?.interface;
     let same = host.iter().filter(|it| it.interface == *name);
     Some(Interface {
@@ -85,6 +33,14 @@ pub(crate) fn interface_of(address: IpAddr) -> Option<Interface> {
 }
 
 /// `last` is the record of the last run, and `listen` the address of this one. `None` means to wait.
+pub(crate) fn present_address(
+    last: &NodeRecord,
+    listen: SocketAddr,
+    waited: Duration,
+) -> Option<SocketAddr> {
+    after_restart(last, listen, &interfaces::all(), waited)
+}
+
 fn after_restart(
     last: &NodeRecord,
     listen: SocketAddr,
@@ -126,7 +82,8 @@ fn after_restart(
     }
 }
 
-fn missing(last: &NodeRecord) -> String {
+/// Says what the node waits for, and how a user ends the wait.
+pub(crate) fn missing(last: &NodeRecord) -> String {
     let name = last.interface.as_ref().map(|it| format!(" on {}", it.name));
     format!(
         "this node waits for its address {}{}: restore the address, restart the daemon with another one in \
@@ -156,7 +113,12 @@ mod tests {
     #[track_caller]
     fn check(last: &NodeRecord, listen: &str, host: &str, expected: &str) {
         let found = [Duration::ZERO, PATIENCE].map(|waited| {
-            let found = after_restart(last, listen.parse().unwrap(), &local::parse(host), waited);
+            let found = after_restart(
+                last,
+                listen.parse().unwrap(),
+                &interfaces::parse(host),
+                waited,
+            );
             found.map_or("-".to_owned(), |address| address.to_string())
         });
         assert_eq!(found.join(" "), expected);

@@ -1,7 +1,8 @@
 //! The addresses of this machine's interfaces.
 
 use std::fs;
-use std::net::{IpAddr, Ipv6Addr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use swarmlet_core::model::Cidr;
@@ -11,18 +12,18 @@ const TEMPORARY: u32 = 1;
 
 /// An address of this machine, with the length of its prefix, and its interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Local {
-    pub(super) interface: String,
-    pub(super) network: Cidr,
+pub(crate) struct Local {
+    pub(crate) interface: String,
+    pub(crate) network: Cidr,
 }
 
 impl Local {
-    pub(super) fn address(&self) -> IpAddr {
+    pub(crate) fn address(&self) -> IpAddr {
         self.network.address()
     }
 
     /// Whether the interface is the loopback, or a bridge of a container engine or a hypervisor.
-    pub(super) fn is_internal(&self) -> bool {
+    pub(crate) fn is_internal(&self) -> bool {
         let of_others = "lo docker br- veth virbr cni lxc podman flannel cali".split(' ');
         let mut prefixes = of_others.chain([swarmlet_proto::bridge::PREFIX]);
         prefixes.any(|prefix| self.interface.starts_with(prefix))
@@ -42,11 +43,17 @@ impl Local {
 }
 
 /// All addresses except link-local and temporary ones, IPv4 first.
-pub(super) fn all() -> Vec<Local> {
+pub(crate) fn all() -> Vec<Local> {
     // Unlike `getifaddrs`, this table tells which addresses are temporary.
     let table = fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
     let first = getifaddrs().into_iter().flatten().filter_map(ipv4);
     first.chain(table.lines().filter_map(ipv6)).collect()
+}
+
+/// Whether an interface of this machine has the address.
+pub fn is_own(ip: IpAddr) -> bool {
+    let bound = UdpSocket::bind((ip, 0));
+    !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
 fn ipv4(found: InterfaceAddress) -> Option<Local> {
@@ -70,7 +77,7 @@ fn ipv6(line: &str) -> Option<Local> {
 
 /// Reads `INTERFACE=CIDR ...`.
 #[cfg(test)]
-pub(super) fn parse(text: &str) -> Vec<Local> {
+pub(crate) fn parse(text: &str) -> Vec<Local> {
     let pairs = text.split(' ').filter_map(|word| word.split_once('='));
     Vec::from_iter(pairs.map(|(interface, network)| Local {
         interface: interface.to_owned(),
