@@ -111,7 +111,7 @@ kernel-program: ## Compiles the BPF object of the kernel path after a change of 
 
 generate: ## Generates the code of the messages, docs/commands.md and the man pages again, after a change of a .proto file, a setting or a flag.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen
-	UPDATE_GOLDEN=1 $(TEST) --bin swarmlet args::reference::
+	UPDATE_GOLDEN=1 $(TEST) --bin swarmlet -- args::reference:: args::man::
 
 record-interfaces: ## Lists what the released PROGRAM=PATH offers, in cli/tests/releases/interfaces/RELEASE (RELEASE=NAME).
 	@test -x '$(PROGRAM)' -a -n '$(RELEASE)' || { echo "run make record-interfaces PROGRAM=PATH RELEASE=format-4"; exit 1; }

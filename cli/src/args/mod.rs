@@ -19,6 +19,9 @@ pub(crate) mod host;
 mod image;
 mod lb;
 mod logs;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod man;
 mod network;
 mod node;
 mod plan;

@@ -2,8 +2,6 @@
 //!
 //! `UPDATE_GOLDEN=1` writes the page.
 
-mod man;
-
 use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory};
@@ -170,7 +168,7 @@ fn introduction(path: &str, command: &Command) -> String {
     text + "\n"
 }
 
-fn argument(argument: &Arg) -> String {
+pub(super) fn argument(argument: &Arg) -> String {
     let is_list = matches!(argument.get_action(), clap::ArgAction::Append);
     let text = value(argument) + if is_list { "..." } else { "" };
     match argument.is_required_set() {
@@ -207,7 +205,7 @@ fn flags(command: &Command) -> Vec<Flag> {
 }
 
 /// A flag as it is typed, such as `-p, --publish PORT`. A positional argument has none.
-fn syntax(flag: &Arg) -> Option<String> {
+pub(super) fn syntax(flag: &Arg) -> Option<String> {
     let long = flag.get_long()?;
     let short = flag.get_short().map(|short| format!("-{short}, "));
     let takes_value = flag.get_action().takes_values();
@@ -220,7 +218,7 @@ fn syntax(flag: &Arg) -> Option<String> {
 }
 
 /// The default and the variable of a flag, which follow its help.
-fn notes(flag: &Arg) -> String {
+pub(super) fn notes(flag: &Arg) -> String {
     let mut notes = String::new();
     if let (true, [default]) = (flag.get_action().takes_values(), flag.get_default_values()) {
         write!(notes, " [default: {}]", default.display()).unwrap();

@@ -5,8 +5,8 @@
 
 use clap::{Arg, Command, CommandFactory};
 
-use super::super::{Cli, examples::example};
-use super::{argument, notes, syntax};
+use super::reference::{argument, notes, syntax};
+use super::{Cli, examples::example};
 
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/man/pages.roff");
 
