@@ -264,7 +264,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// The modules that a file names after a prefix, apart from its comments and its tests.
 fn modules_used(text: &str, prefix: &str) -> BTreeSet<String> {
-    let tests = text.find("#[cfg(test)]\nmod tests {");
+    let starts =
+        ["", "pub(super) "].map(|visibility| format!("#[cfg(test)]\n{visibility}mod tests {{"));
+    let tests = starts.iter().find_map(|start| text.find(start));
     let code = text[..tests.unwrap_or(text.len())].lines();
     let code = code.filter(|line| !line.trim_start().starts_with("//"));
     let code = code.collect::<Vec<_>>().join(" ");
