@@ -200,7 +200,7 @@ fn the_leader_removes_the_test_of_a_lost_client_and_a_backup_has_none_of_it() ->
         script(one, "rm -f during.backup; s cluster backup during.backup")?;
         one.signal(client, signal)?;
         tested.wait_until_nothing_is_left(limit + LATER)?;
-        let plan = script(one, "s cluster restore --dry-run during.backup")?;
+        let plan = script(one, "s cluster restore --yes during.backup")?;
         assert!(!plan.contains("selftest"), "{plan}");
     }
     Ok(())

@@ -112,10 +112,8 @@ fn large_packets_from_the_manager_and_a_stopped_daemon_are_named() -> Result<()>
     let tested = Tested::start(3, 1)?;
     let [one, two, three] = tested.hosts();
     tested.cluster.kill_daemon(two)?;
-    wait_until(LATER, "a silent daemon", || {
-        Ok(script(one, "s node ls")?
-            .contains("does not report")
-            .then_some(()))
+    wait_until(LATER, "a node that is down", || {
+        Ok(script(one, "s node ls")?.contains(" Down ").then_some(()))
     })?;
     plant(
         three,
@@ -123,7 +121,7 @@ fn large_packets_from_the_manager_and_a_stopped_daemon_are_named() -> Result<()>
         &format!("ip saddr {} meta length > 1400 drop", one.address()),
     )?;
     let report = Report::run(one, &[])?;
-    report.has("failed hosts host2", "does not report");
+    report.has("failed hosts host2", "its daemon has stopped");
     report.has("failed mtu host1 host3", "drops large packets");
     report.has("passed update host1", "");
     Ok(())
