@@ -116,7 +116,7 @@ impl Registry {
         self.push_as(name, image, version, LAYER)
     }
 
-    /// The same with a compressed layer, as public registries have.
+    /// Serves an image with a compressed layer, as public registries do.
     ///
     /// # Errors
     ///

@@ -41,7 +41,7 @@ const END: Duration = Duration::from_secs(3);
 /// Bytes of messages to keep. The last lines say what failed.
 const KEPT: usize = 16 << 10;
 
-/// A script that runs on a host. Dropping this ends its input, after which `ssh` exits by itself; [`OPTIONS`] end it if
+/// A script that runs on a host. Dropping this ends its input, after which `ssh` exits cleanly; [`OPTIONS`] end it if
 /// the host is lost. A killed `ssh` sends no disconnect, so a session of Systems Manager would stay for 20 minutes.
 pub(super) struct Running {
     host: SshHost,
@@ -135,7 +135,7 @@ impl Running {
         })
     }
 
-    /// Notes that the script has answered. From now on, `ssh` exits by itself at the end of its input.
+    /// Notes that the script has answered. From now on, `ssh` exits cleanly at the end of its input.
     pub(super) fn note_login(&mut self) {
         self.process.is_killed_on_drop = false;
     }

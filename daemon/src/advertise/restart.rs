@@ -4,8 +4,8 @@
 //! |---|---|
 //! | has the last address | keeps it |
 //! | has a new address on the same interface, or another `--listen-addr` | takes that |
-//! | has several new addresses on it | waits for [`PATIENCE`], and then takes the first |
-//! | has only other addresses that the interface had before | waits for [`PATIENCE`], and then takes the only one |
+//! | has several new addresses on it | waits for [`ADDRESS_WAIT`], and then takes the first |
+//! | has only other addresses that the interface had before | waits for [`ADDRESS_WAIT`], and then takes the only one |
 //! | has no address on that interface, or only a public one for a private one | waits without a limit |
 //!
 //! The node does not start meanwhile: without the address, task ports would open on all interfaces.
@@ -19,7 +19,7 @@ use crate::interfaces::{self, Local, is_own};
 use crate::record::{Interface, Leaving, NodeRecord};
 
 /// Tailscale sets its address only after its control server has answered, which may be long after the boot.
-const PATIENCE: Duration = Duration::from_secs(120);
+const ADDRESS_WAIT: Duration = Duration::from_secs(120);
 
 /// The interface that has the address now.
 pub(crate) fn interface_of(address: IpAddr) -> Option<Interface> {
@@ -74,7 +74,7 @@ fn after_restart(
     let new = Vec::from_iter(candidates.iter().filter(is_new).copied());
     match (new.as_slice(), candidates.as_slice()) {
         ([only], _) => Some(SocketAddr::new(*only, before.port())),
-        _ if waited < PATIENCE => None,
+        _ if waited < ADDRESS_WAIT => None,
         (_, [only]) => Some(SocketAddr::new(*only, before.port())),
         // The kernel lists the primary address of an interface first.
         ([first, ..], _) => Some(SocketAddr::new(*first, before.port())),
@@ -112,7 +112,7 @@ mod tests {
     /// `expected` has the address at once and after the wait; "-" is none.
     #[track_caller]
     fn check(last: &NodeRecord, listen: &str, host: &str, expected: &str) {
-        let found = [Duration::ZERO, PATIENCE].map(|waited| {
+        let found = [Duration::ZERO, ADDRESS_WAIT].map(|waited| {
             let found = after_restart(
                 last,
                 listen.parse().unwrap(),

@@ -1,7 +1,7 @@
 //! The containers that a self-test has on each host.
 //!
 //! The *client* is in the host's network. It sees the other hosts as the daemon does, and it reaches the host's published
-//! ports whatever the firewall says. The *server* is in the test's networks, and is the only task of its service, so a
+//! ports regardless of the firewall. The *server* is in the test's networks, and is the only task of its service, so a
 //! connection to its published port or to its service address takes one known path.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use super::report::{Advice, Check, Subject};
 use super::stack::{KERNEL_NETWORK, MAIN_NETWORK, Stack};
 use super::{hosts, probe};
 
-/// The ports that the cluster also chooses by itself. They are below the kernel's ephemeral ports.
+/// The range of automatically published ports. It is below the kernel's ephemeral ports.
 const PORTS: RangeInclusive<u16> = 30000..=32767;
 
 /// Candidates in addition to one for each service.

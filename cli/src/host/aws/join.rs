@@ -61,7 +61,7 @@ const LAUNCH_HOOK: &str = "swarmlet-join";
 const HOOK_ATTEMPTS: u32 = 8;
 
 /// KMS needs up to five minutes until a policy that names a new alias is in effect.
-const BACKUP_PATIENCE: Duration = Duration::from_secs(600);
+const BACKUP_SETUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 struct Joiner<'a> {
     name: &'a ClusterName,
@@ -237,7 +237,7 @@ impl Joiner<'_> {
             }
             Ok(())
         };
-        let result = insist(BACKUP_PATIENCE.min(self.args.wait_timeout), attempt).await;
+        let result = insist(BACKUP_SETUP_TIMEOUT.min(self.args.wait_timeout), attempt).await;
         let Some(to) = &self.args.backup_to else {
             return result;
         };
@@ -387,7 +387,10 @@ mod tests {
         for (minutes, succeeds) in [(9, true), (11, false)] {
             let allowed = Instant::now() + Duration::from_secs(60 * minutes);
             let attempt = async || (Instant::now() > allowed).then_some(()).context("denied");
-            assert_eq!(insist(BACKUP_PATIENCE, attempt).await.is_ok(), succeeds);
+            assert_eq!(
+                insist(BACKUP_SETUP_TIMEOUT, attempt).await.is_ok(),
+                succeeds
+            );
         }
     }
 }

@@ -131,7 +131,7 @@ impl Prober {
 
     async fn load(&self, server: &Server, limit: Duration) -> Outcome {
         let (end, mut answered, mut failed, mut first_fault) = (Instant::now() + limit, 0, 0, None);
-        // Reading the host's table of sockets for each request would be a load of its own.
+        // Reading the host's table of sockets for each request would add load.
         let server = Server {
             address: address_of(server).ok().map(|address| address.ip()),
             ..server.clone()
