@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use swarmlet_core::model::{
-    Deployment, FileKind, Network, Node, NodeId, Service, StoredFile, Task, Volume,
+    ClusterSpec, Deployment, FileKind, Network, Node, NodeId, Service, StoredFile, Task, Volume,
 };
 use swarmlet_proto::ANSWER_LIMIT_BYTES;
 use swarmlet_proto::convert::SharedSpecs;
@@ -339,6 +339,15 @@ impl Client {
     /// All services.
     pub(crate) async fn services(&self) -> Result<Vec<Service>, ClientError> {
         self.list_services(None).await
+    }
+
+    /// The cluster's identity, and its settings.
+    pub(crate) async fn cluster(
+        &self,
+    ) -> Result<(v1::InspectClusterResponse, ClusterSpec), ClientError> {
+        let mut found = call(self.control().inspect_cluster(v1::InspectClusterRequest {})).await?;
+        let spec = read(found.spec.take().ok_or_else(|| missing("settings"))?)?;
+        Ok((found, spec))
     }
 
     /// The service that a user names.

@@ -156,12 +156,7 @@ pub(crate) async fn inspect(
 }
 
 async fn wait(client: &Client, wanted: Timestamp) -> Result<()> {
-    let cluster = call(
-        client
-            .control()
-            .inspect_cluster(v1::InspectClusterRequest {}),
-    )
-    .await?;
+    let (cluster, _) = client.cluster().await?;
     let cluster = ClusterId::parse(&cluster.id)?;
     let _wait = Wait::open("the backup, which continues if you interrupt this command");
     loop {

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use serde::Serialize;
-use swarmlet_core::model::{ClusterSpec, Role, Timestamp};
+use swarmlet_core::model::{Role, Timestamp};
 use swarmlet_proto::v1;
 
 use super::backup_schedule;
 use crate::args::{ClusterCommand, Format, InfoArgs, JoinTokenArgs};
-use crate::client::{Client, call, missing, read};
+use crate::client::{Client, call};
 use crate::output::{Row, Style, list, print};
 
 /// Shows or changes the cluster's settings.
@@ -27,13 +27,7 @@ pub(crate) async fn run(command: ClusterCommand, client: &Client) -> Result<()> 
         _ => {}
     }
     let ClusterCommand::Update(args) = command else {
-        let found = call(
-            client
-                .control()
-                .inspect_cluster(v1::InspectClusterRequest {}),
-        )
-        .await?;
-        let spec: ClusterSpec = read(found.spec.ok_or_else(|| missing("settings"))?)?;
+        let (found, spec) = client.cluster().await?;
         let created = Timestamp(found.created_at_ms);
         let backups = backup_schedule::inspect(client).await?.map(|it| it.0);
         let shown = serde_json::json!({"ID": found.id, "Version": found.version, "CreatedAt": created, "Spec": spec, "Backups": backups});

@@ -49,11 +49,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
-use swarmlet_core::model::{Cidr, ClusterSpec, Role};
-use swarmlet_proto::v1;
+use swarmlet_core::model::{Cidr, Role};
 
 use crate::args::UpArgs;
-use crate::client::{Client, call, missing, read};
+use crate::client::Client;
 use crate::output::{columns, counted, print};
 use crate::remote::{Chosen, Failure, SavedCluster, SavedFile, SshHost, Target, connect};
 use crate::version::OWN_VERSION;
@@ -143,13 +142,7 @@ pub(crate) async fn run(args: &UpArgs, target: &Target) -> Result<ExitCode> {
 
 /// Only a new cluster takes its pool from this command. A repeated command has the same one.
 async fn check_pool(client: &Client, wanted: Cidr) -> Result<()> {
-    let found = call(
-        client
-            .control()
-            .inspect_cluster(v1::InspectClusterRequest {}),
-    )
-    .await?;
-    let spec: ClusterSpec = read(found.spec.ok_or_else(|| missing("settings"))?)?;
+    let (_, spec) = client.cluster().await?;
     ensure!(
         spec.address_pool == wanted,
         "the cluster has the address pool {}: leave out --default-addr-pool, or first run `swarmlet cluster update \
