@@ -283,6 +283,29 @@ async fn a_list_does_not_wait_for_a_container_that_this_runtime_starts() {
     assert_eq!(listed(&runtime).await.len(), 2);
 }
 
+/// On a busy host, each new attempt would need as long as the one that was given up.
+#[tokio::test]
+async fn a_slow_start_is_given_up_only_after_five_minutes() {
+    let task = fake::task(1, |_| {});
+    let (runtime, _, _directory) = runtime(|request| {
+        assert!(
+            request.starts_with("POST /containers/slow/start"),
+            "{request}"
+        );
+        tokio::time::pause();
+        Reply::NEVER
+    });
+    let created = tokio::spawn(async { Ok("slow".to_owned()) });
+    runtime.creations.keep(&task.id, created);
+    let begun = tokio::time::Instant::now();
+    let started = runtime.start(&fake::scope("/tasks"), &task, &[]).await;
+    assert!(
+        matches!(started, Err(RuntimeError::Unavailable(_))),
+        "{started:?}"
+    );
+    assert_eq!(begun.elapsed().as_secs() / 60, 5);
+}
+
 /// The engine needed longer to create it than one attempt to start the task waits.
 #[tokio::test]
 async fn a_container_that_was_created_late_is_started() {

@@ -19,6 +19,10 @@ use crate::runtime::{Container, ContainerState, RuntimeError, Scope, socket_rela
 /// earlier if the engine does. Only a request that was lost on the way to a remote engine takes this long.
 const CREATE_DEADLINE: Duration = Duration::from_secs(3600);
 
+/// The attempt after a timeout begins with a new container, so a host that needs longer for a start never runs the task.
+/// An engine that hangs is noticed sooner by the lists and the pings.
+const START_DEADLINE: Duration = Duration::from_secs(300);
+
 /// Time that a stop may take in addition to the grace period, for the kill and the engine's clean-up.
 const STOP_SLACK: Duration = Duration::from_secs(30);
 
@@ -180,14 +184,14 @@ impl DockerRuntime {
     async fn connect_and_start(&self, task: &Task, id: &str) -> Result<(), RuntimeError> {
         // The engine replaces a volume that was pruned just before the container was created. Now none can be pruned.
         self.check_volumes(task).await?;
-        let client = self.client(CALL_DEADLINE)?;
+        let client = self.client(START_DEADLINE)?;
         for (name, endpoint) in network::endpoints(task).into_iter().skip(1) {
             let request = NetworkConnectRequest {
                 container: id.to_owned(),
                 endpoint_config: Some(endpoint),
             };
             let call = client.connect_network(&name, request);
-            if let Answer::Error(status, message) = self.call(CALL_DEADLINE, call).await? {
+            if let Answer::Error(status, message) = self.call(START_DEADLINE, call).await? {
                 return Err(refusal(status, message));
             }
         }
@@ -195,7 +199,7 @@ impl DockerRuntime {
         self.recent.expect_start(id);
         let _starting = self.starts.begin(id);
         let call = client.start_container(id, None::<StartContainerOptions>);
-        match self.call(CALL_DEADLINE, call).await? {
+        match self.call(START_DEADLINE, call).await? {
             Answer::Value(()) => {
                 attached.map_or(Ok(()), |it| self.hand_to_client(&task.id, id, it))
             }
