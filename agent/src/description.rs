@@ -44,7 +44,16 @@ const DEADLINE: Duration = Duration::from_secs(2);
 /// Describes the node. If the engine does not answer, its version is empty, but the node is still a member of the
 /// cluster.
 pub async fn describe(facts: &NodeFacts, runtime: &dyn Runtime) -> NodeDescription {
-    let engine = match timeout(DEADLINE, runtime.describe()).await {
+    describe_within(DEADLINE, facts, runtime).await
+}
+
+/// Like [`describe`], with another time limit for the engine.
+pub(crate) async fn describe_within(
+    deadline: Duration,
+    facts: &NodeFacts,
+    runtime: &dyn Runtime,
+) -> NodeDescription {
+    let engine = match timeout(deadline, runtime.describe()).await {
         Ok(Ok(engine)) => engine,
         Ok(Err(error)) => {
             tracing::warn!(%error, "cannot get the description of the container engine");

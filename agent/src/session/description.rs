@@ -9,12 +9,16 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::link::{Link, SessionError};
-use crate::description::{NodeFacts, describe};
+use crate::description::{NodeFacts, describe_within};
 use crate::network::NetworkSupport;
 use crate::runtime::Runtime;
 
 /// Pause before asking again for the description of an engine that answers but has not described itself.
 const ENGINE_PAUSE: Duration = Duration::from_secs(2);
+
+/// Docker starts several programs to describe itself. With a short limit, a busy engine would never finish, and each new
+/// request would make it busier.
+const ENGINE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Adds what is known about the host's container network.
 pub(super) fn describe_network(
@@ -45,7 +49,7 @@ pub(super) async fn redescribe(
         let answers = *engine.borrow_and_update();
         let described = !sent.engine_version.is_empty();
         let mut news = match (answers, described) {
-            (true, false) => describe(&facts, &*runtime).await,
+            (true, false) => describe_within(ENGINE_DEADLINE, &facts, &*runtime).await,
             (false, true) => NodeDescription {
                 engine_version: String::new(),
                 ..sent.clone()

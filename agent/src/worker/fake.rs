@@ -103,6 +103,7 @@ struct Shared {
     health: Option<Health>,
     /// The tasks whose containers the engine does not describe.
     silent: BTreeSet<TaskId>,
+    description_time: Duration,
 }
 
 impl FakeRuntime {
@@ -196,6 +197,11 @@ impl FakeRuntime {
         let _unheard = self.events.send(RuntimeEvent::Changed(task.clone()));
     }
 
+    /// Sets how long the engine needs to describe itself.
+    pub(crate) fn describe_in(&self, time: Duration) {
+        self.lock().description_time = time;
+    }
+
     fn step(&self, name: &'static str, task: &TaskId) -> Result<(), RuntimeError> {
         let mut shared = self.lock();
         if !matches!(name, "inspect" | "list" | "describe" | "alive" | "logs") {
@@ -262,6 +268,10 @@ impl Runtime for FakeRuntime {
         };
         async move {
             self.step("describe", &TaskId::from_random(0))?;
+            let time = self.lock().description_time;
+            if !time.is_zero() {
+                tokio::time::sleep(time).await;
+            }
             Ok(engine)
         }
         .boxed()
