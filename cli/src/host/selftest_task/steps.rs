@@ -22,6 +22,7 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(250);
 
 /// At most 50 requests a second.
 const LOAD_PAUSE: Duration = Duration::from_millis(20);
+const MAX_LOAD_PAUSE: Duration = Duration::from_secs(2);
 
 /// The last one fills a packet of 9001 bytes, and is within the limit of the health page.
 const PADDINGS: [usize; 5] = [1, 1100, 1300, 1400, 12000];
@@ -145,6 +146,7 @@ impl Prober {
             }
             let request =
                 async { echo::exchange(&mut self.open(&server, ECHO).await?.0, b"request").await };
+            let begun = Instant::now();
             match request.await {
                 Ok(()) => answered += 1,
                 Err(fault) => {
@@ -152,7 +154,7 @@ impl Prober {
                     first_fault.get_or_insert(fault);
                 }
             }
-            sleep(LOAD_PAUSE).await;
+            sleep(load_pause(begun.elapsed())).await;
         }
         Ok(Measurement::Requests {
             answered,
@@ -160,6 +162,11 @@ impl Prober {
             first_fault,
         })
     }
+}
+
+/// A fixed pause would let the requests take all the time of a slow host, which then misses its heartbeats.
+pub(super) fn load_pause(request_time: Duration) -> Duration {
+    (request_time * 4).clamp(LOAD_PAUSE, MAX_LOAD_PAUSE)
 }
 
 async fn settled<T>(attempt: impl AsyncFn() -> Result<T, Fault>) -> Result<T, Fault> {

@@ -1,7 +1,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::steps::{kernel_connections, listener_in};
+use super::steps::{kernel_connections, listener_in, load_pause};
 use super::*;
 use crate::commands::selftest::protocol::{FaultKind, Measurement, Server};
 
@@ -143,4 +143,12 @@ fn only_the_connections_of_one_service_in_one_network_are_counted() {
         ],
         [3, 0]
     );
+}
+
+#[test]
+fn the_load_leaves_a_slow_host_most_of_its_time() {
+    for (request_ms, pause_ms) in [(0, 20), (5, 20), (100, 400), (10_000, 2_000)] {
+        let pause = load_pause(Duration::from_millis(request_ms));
+        assert_eq!(pause, Duration::from_millis(pause_ms));
+    }
 }
