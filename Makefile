@@ -85,7 +85,8 @@ check-scripts:
 	.ci/check-scripts
 
 check-clippy:
-	$(CARGO) clippy --workspace --all-targets --locked --keep-going -- -D warnings
+# With a separate directory, it can run during a build or a test.
+	$(CARGO) clippy --target-dir '$(TARGET_DIR)/clippy' --workspace --all-targets --locked --keep-going -- -D warnings
 
 fuzz: ## Random requests for the Docker API, then each target of the balancer for 60 s (FOR=N; needs cargo-fuzz and nightly).
 	PROPTEST_CASES=10000 $(CARGO) test --locked -p swarmlet-docker-api fuzz::
