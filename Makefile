@@ -253,8 +253,8 @@ test-other-hosts:
 
 .PHONY: test-sid-engine
 ON_SID_ENGINE = , "env", "PATH=/var/cache/swarmlet-tests/engine:$(PATH):/usr/sbin:/sbin", "SWARMLET_TEST_STORE=containerd"
-SID_ENGINE_TESTS = tour:: engines:: from_source:: updates::images:: faults::registry::
-test-sid-engine: ## The tour and the tests of images on the Docker of Debian sid, with the containerd image store.
+SID_ENGINE_TESTS = tour:: engines:: from_source:: updates::images:: faults::registry:: selftest::a_ring_of_five
+test-sid-engine: ## The tour, the tests of images and `selftest` on the Docker of Debian sid, with the containerd image store.
 	integration-tests/install-prerequisites engine
 	$(BUILD) --bins --test clusters
 	$(RUN) $(call runner,$(ON_SID_ENGINE)) --test clusters -- $(SID_ENGINE_TESTS) --test-threads=1
