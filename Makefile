@@ -8,6 +8,7 @@ $(error rustc is not in PATH: $(if $(SUDO_USER),run make without sudo; it calls 
 endif
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 DEBUG = $(TARGET_DIR)/$(TRIPLE)/debug
+OPTIMISED_PROGRAM = $(or $(SWARMLET_BIN),$(TARGET_DIR)/$(TRIPLE)/release/swarmlet)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 
 # One target for each file. `make test-fast` also runs them, with their seeds.
@@ -84,8 +85,8 @@ check-format:
 check-scripts:
 	.ci/check-scripts
 
-check-clippy:
 # With a separate directory, it can run during a build or a test.
+check-clippy:
 	$(CARGO) clippy --target-dir '$(TARGET_DIR)/clippy' --workspace --all-targets --locked --keep-going -- -D warnings
 
 fuzz: ## Random requests for the Docker API, then each target of the balancer for 60 s (FOR=N; needs cargo-fuzz and nightly).
@@ -283,7 +284,7 @@ faults-doc: test-build ## Writes target/faults.md from the measurements of the l
 	$(TEST) -q --test clusters -- --list --skip script:: --skip writers:: faults:: package:: leader_is_killed a_leaving_node grace:: by_hand:: no_connection_lost:: \
 		| $(DEBUG)/faults-doc >$(TARGET_DIR)/faults.md
 
-.PHONY: test-machines test-verifiers
+.PHONY: test-machines test-verifiers test-arm64
 # A test takes half a minute on an emulated processor. These depend most on the kernel; `TESTS=::` runs all.
 TESTS = data_and_the_clients_address data_arrives_without_offloads both_ends_learn_a_small_mtu a_padded_rst \
 	all_targets_refuse a_deleted_container a_connection_of_the_relay a_draining_target \
@@ -291,10 +292,19 @@ TESTS = data_and_the_clients_address data_arrives_without_offloads both_ends_lea
 test-verifiers: ## The tests of the kernel path on the kernels of Debian 12 and 13, in virtual machines (as root; not in CI).
 	$(TEST) --config 'target.$(TRIPLE).runner = ["$(CURDIR)/integration-tests/on-kernels"]' --test packets -- --test-threads=1 $(TESTS)
 
+# The optimised program: on an emulated processor, the other one misses its heartbeats when it is busy.
+ON_MACHINES = SWARMLET_BIN='$(OPTIMISED_PROGRAM)' SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
 test-machines: test-verifiers ## Also installs, upgrades, reboots and removes a cluster on two virtual machines (as root; not in CI).
 	integration-tests/install-prerequisites packages
+	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
 	$(BUILD) --bins --test machines
-	SWARMLET_MACHINES_STEPS='$(STEPS)' $(TEST) --test machines -- --ignored --nocapture
+	$(ON_MACHINES)
+
+test-arm64: release-prerequisites ## `selftest` on two virtual machines, of which the manager runs the released program for arm64 (as root; not in CI).
+	packaging/release/compile linux-arm64 '$(TARGET_DIR)/swarmlet-arm64'
+	$(if $(SWARMLET_BIN),,$(CARGO) build --release --locked)
+	$(BUILD) --bins --test machines
+	SWARMLET_MACHINES_ARM64='$(abspath $(TARGET_DIR))/swarmlet-arm64' $(ON_MACHINES)
 
 .PHONY: test-template
 test-template: ## Applies the Terraform template to moto (needs root or sudo, and micromamba; not in CI). ARGS='-k upgrade' selects cases.
@@ -302,8 +312,7 @@ test-template: ## Applies the Terraform template to moto (needs root or sudo, an
 
 # Benchmarks write their reports to target/bench. ROUNDS=N sets the number of rounds, and ARGS=--help lists the options.
 BENCH_OUT = $(abspath $(TARGET_DIR))/bench
-SWARMLET_TO_MEASURE = $(or $(SWARMLET_BIN),$(TARGET_DIR)/$(TRIPLE)/release/swarmlet)
-BENCH = SWARMLET_BIN='$(SWARMLET_TO_MEASURE)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
+BENCH = SWARMLET_BIN='$(OPTIMISED_PROGRAM)' $(DEBUG)/bench $(@:bench-%=%) --out $(BENCH_OUT) $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench: bench-core bench-lb bench-tls bench-outliers bench-mesh bench-network bench-node bench-cluster bench-scale ## Every benchmark (as root).
 

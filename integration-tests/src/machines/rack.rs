@@ -22,6 +22,28 @@ pub(super) const SWITCH: &str = "switch.pid";
 /// Set to `kvm` for hardware virtualisation. The default, `tcg`, works everywhere.
 const ACCELERATOR: &str = "SWARMLET_MACHINES_ACCEL";
 
+/// What differs between the processors of the machines.
+struct Architecture {
+    /// Debian's name.
+    name: &'static str,
+    options: &'static str,
+    console: &'static str,
+}
+
+/// A fifth level of page tables only slows the emulator down.
+const AMD64: Architecture = Architecture {
+    name: "amd64",
+    options: "-cpu max,la57=off",
+    console: "ttyS0",
+};
+
+/// The cores of AWS's Graviton2.
+const ARM64: Architecture = Architecture {
+    name: "arm64",
+    options: "-machine virt,gic-version=3 -cpu neoverse-n1",
+    console: "ttyAMA0",
+};
+
 /// Calls the real `ssh` with the rack's configuration instead of that of this computer's user.
 const SSH: &str = "#!/bin/sh\nexec /usr/bin/ssh -F \"${0%/*}/ssh.conf\" \"$@\"\n";
 
@@ -39,7 +61,11 @@ impl Rack {
     ///
     /// If the disk cannot be built, or a machine does not boot.
     pub fn start() -> Result<Self> {
-        let image = build_image()?;
+        let architectures = [arm64_program().map_or(AMD64, |_| ARM64), AMD64];
+        let images = [
+            build_image(&architectures[0])?,
+            build_image(&architectures[1])?,
+        ];
         cleanup::remove_dead_runs()?;
         let run = Run::begin()?;
         let switch = Namespace::create(&run.name, "switch", &run.directory.join("switch"))?;
@@ -49,14 +75,15 @@ impl Rack {
         switch.run("ip", &own)?.success()?;
         let holder = switch.holder().as_raw_nonzero().to_string();
         fs::write(run.directory.join(SWITCH), holder)?;
-        configure_ssh(&run.directory, &image)?;
+        configure_ssh(&run.directory, &images)?;
         let mut rack = Self {
             emulators: Vec::new(),
             switch,
             run,
         };
-        for number in NUMBERS {
-            rack.switch_on(number, &image)?;
+        for ((number, architecture), image) in NUMBERS.into_iter().zip(&architectures).zip(&images)
+        {
+            rack.switch_on(number, architecture, image)?;
         }
         for (number, emulator) in NUMBERS.into_iter().zip(&mut rack.emulators) {
             let directory = &rack.run.directory;
@@ -88,27 +115,34 @@ impl Rack {
         &self.switch
     }
 
-    fn switch_on(&mut self, number: u8, image: &Path) -> Result<()> {
+    fn switch_on(&mut self, number: u8, architecture: &Architecture, image: &Path) -> Result<()> {
         let name = name(number);
-        let cable = format!("ip tuntap add {name} mode tap && ip link set {name} master br0 up");
+        // The switch carries jumbo frames, as that of a VPC does.
+        let cable =
+            format!("ip tuntap add {name} mode tap && ip link set {name} mtu 9001 master br0 up");
         self.switch.run("sh", &["-c", &cable])?.success()?;
-        let accelerator = env::var(ACCELERATOR).unwrap_or_else(|_| "tcg".to_owned());
-        // Mitigations of speculative execution and a fifth level of page tables only slow the emulator down.
+        let accelerator = env::var(ACCELERATOR)
+            .ok()
+            .filter(|_| architecture.name == AMD64.name);
+        let accelerator = accelerator.as_deref().unwrap_or("tcg");
+        // Mitigations of speculative execution only slow the emulator down.
         // With systemd's own limits, a boot on a busy computer ends without a console.
         // The gateway forwards nothing. Real hosts have a default route, and swarmlet looks at it.
         let kernel_options = format!(
-            "root=/dev/vda console=ttyS0 quiet mitigations=off net.ifnames=0 systemd.hostname={name} \
+            "root=/dev/vda console={console} quiet mitigations=off net.ifnames=0 systemd.hostname={name} \
              ip={}::{CLIENT}:255.255.255.0::eth0:none \
              systemd.default_device_timeout_sec={limit} systemd.default_timeout_start_sec={limit}",
             address(number),
+            console = architecture.console,
             limit = LIMIT.as_secs()
         );
         // With `snapshot`, writes go to a temporary file, which lasts through reboots.
         let hardware = format!(
-            "-accel {accelerator} -cpu max,la57=off -smp 1 -m 1536 -nodefaults -display none -serial stdio \
+            "-accel {accelerator} {options} -smp 2 -m 1536 -nodefaults -display none -serial stdio \
              -kernel kernel -initrd initrd -drive file=disk,format=raw,if=virtio,snapshot=on \
              -device virtio-rng-pci -netdev tap,id=cable,ifname={name},script=no,downscript=no \
-             -device virtio-net-pci,netdev=cable,romfile=,mac=52:54:00:99:00:{number:02x}"
+             -device virtio-net-pci,netdev=cable,romfile=,mac=52:54:00:99:00:{number:02x}",
+            options = architecture.options
         );
         let mut emulator = self.switch.command("env");
         emulator
@@ -133,6 +167,12 @@ impl Drop for Rack {
     }
 }
 
+/// The program in `SWARMLET_MACHINES_ARM64`. If there is one, machine1 has an arm64 processor.
+#[must_use]
+pub fn arm64_program() -> Option<PathBuf> {
+    env::var_os("SWARMLET_MACHINES_ARM64").map(PathBuf::from)
+}
+
 pub(super) fn name(number: u8) -> String {
     format!("machine{number}")
 }
@@ -153,25 +193,32 @@ fn console(directory: &Path, number: u8) -> PathBuf {
 }
 
 /// Returns the directory with the emulator and the disk.
-fn build_image() -> Result<PathBuf> {
+fn build_image(architecture: &Architecture) -> Result<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("build-machine-image");
-    let output = Command::new(&script).stderr(Stdio::inherit()).output()?;
+    let output = Command::new(&script)
+        .arg(architecture.name)
+        .stderr(Stdio::inherit())
+        .output()?;
     ensure!(output.status.success(), "{} failed", script.display());
     Ok(String::from_utf8(output.stdout)?.trim_end().into())
 }
 
-fn configure_ssh(directory: &Path, image: &Path) -> Result<()> {
-    let hosts =
-        NUMBERS.map(|number| format!("Host {}\nHostName {}\n", name(number), address(number)));
+fn configure_ssh(directory: &Path, images: &[PathBuf]) -> Result<()> {
+    let hosts = NUMBERS.into_iter().zip(images).map(|(number, image)| {
+        let (name, address, image) = (name(number), address(number), image.display());
+        format!("Host {name}\nHostName {address}\nIdentityFile {image}/key\n")
+    });
     // The default key exchange takes an emulated processor much longer.
     let of_all = format!(
-        "Host *\nUser admin\nIdentitiesOnly yes\nIdentityFile {}/key\nKexAlgorithms curve25519-sha256\n\
+        "Host *\nUser admin\nIdentitiesOnly yes\nKexAlgorithms curve25519-sha256\n\
          StrictHostKeyChecking accept-new\nUserKnownHostsFile {}/known-hosts\nGlobalKnownHostsFile /dev/null\n\
          BatchMode yes\nLogLevel ERROR\n",
-        image.display(),
         directory.display()
     );
-    fs::write(directory.join("ssh.conf"), hosts.concat() + &of_all)?;
+    fs::write(
+        directory.join("ssh.conf"),
+        hosts.collect::<String>() + &of_all,
+    )?;
     let ssh = directory.join("ssh");
     fs::write(&ssh, SSH)?;
     Ok(fs::set_permissions(ssh, fs::Permissions::from_mode(0o755))?)

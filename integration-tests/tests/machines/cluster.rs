@@ -16,18 +16,19 @@ pub(crate) fn starts_with_the_previous_release(laptop: &Laptop) -> Result<()> {
          swarmlet init --advertise-addr {} --node-replace-delay 20m",
         installed.address()
     ))?;
-    up(laptop, &release)
+    up(laptop, &release, "")
 }
 
 /// machine1 has no swarmlet, and machine2 has the package without a node.
 pub(crate) fn starts_with_this_release(laptop: &Laptop) -> Result<()> {
-    up(laptop, &Release::current(laptop)?)?;
+    up(laptop, &Release::current(laptop)?, "")?;
     has_no_problem(laptop)
 }
 
 /// Runs `swarmlet up`, and checks that systemd then runs the release on both machines.
-pub(crate) fn up(laptop: &Laptop, release: &Release<'_>) -> Result<()> {
-    eprintln!("{}", laptop.done("swarmlet up machine1 machine2 2>&1")?);
+pub(crate) fn up(laptop: &Laptop, release: &Release<'_>, flags: &str) -> Result<()> {
+    let line = format!("swarmlet up {flags} machine1 machine2 2>&1");
+    eprintln!("{}", laptop.done(&line)?);
     let programs = ["/usr/local/bin/swarmlet", "/usr/bin/swarmlet"];
     for (machine, program) in laptop.machines().into_iter().zip(programs) {
         runs(machine, release, program)?;

@@ -8,9 +8,11 @@
 //! |---|---|
 //! | `SWARMLET_MACHINES` | the directory of running machines; by default, the test starts its own |
 //! | `SWARMLET_MACHINES_STEPS` | the names of the steps to run, separated by spaces; by default, all |
+//! | `SWARMLET_MACHINES_ARM64` | a program for arm64; machine1 then has that processor, and [`ARM64_STEPS`] run |
 
 mod cluster;
 mod release;
+mod selftest;
 mod shop;
 mod system;
 mod upgrade;
@@ -19,7 +21,7 @@ mod volume;
 use std::{env, path::PathBuf, time::Instant};
 
 use anyhow::{Context, Result};
-use swarmlet_integration_tests::machines::{Laptop, Rack};
+use swarmlet_integration_tests::machines::{Laptop, Rack, arm64_program};
 
 type Step = (&'static str, fn(&Laptop) -> Result<()>);
 
@@ -36,6 +38,16 @@ const STEPS: &[Step] = &[
     ("volume", volume::is_restored_and_moved),
     ("down", cluster::is_removed),
     ("up", cluster::starts_with_this_release),
+    ("jumbo", selftest::passes_with_jumbo_frames),
+    ("down-again", cluster::is_removed),
+    ("wireguard", selftest::passes_through_a_late_tunnel),
+    ("purge", cluster::leaves_nothing_behind),
+    ("journal", system::has_denied_nothing),
+];
+
+const ARM64_STEPS: &[Step] = &[
+    ("boot", system::is_a_usual_server),
+    ("arm64", selftest::passes_with_an_arm64_manager),
     ("purge", cluster::leaves_nothing_behind),
     ("journal", system::has_denied_nothing),
 ];
@@ -66,13 +78,14 @@ fn a_cluster_is_installed_upgraded_rebooted_and_removed() -> Result<()> {
 
 fn chosen_steps() -> Result<Vec<Step>> {
     let names = env::var("SWARMLET_MACHINES_STEPS").unwrap_or_default();
+    let steps = arm64_program().map_or(STEPS, |_| ARM64_STEPS);
     if names.trim().is_empty() {
-        return Ok(STEPS.to_vec());
+        return Ok(steps.to_vec());
     }
     let find = |name: &str| {
-        let step = STEPS.iter().find(|(known, _)| *known == name);
+        let step = steps.iter().find(|(known, _)| *known == name);
         step.copied().with_context(|| {
-            let known: Vec<_> = STEPS.iter().map(|(name, _)| *name).collect();
+            let known: Vec<_> = steps.iter().map(|(name, _)| *name).collect();
             format!("unknown step {name}: expected one of {}", known.join(", "))
         })
     };

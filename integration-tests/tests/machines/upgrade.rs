@@ -21,7 +21,7 @@ pub(crate) fn disturbs_no_client(laptop: &Laptop) -> Result<()> {
     let release = Release::current(laptop)?;
     release.install_package(machines[1])?;
     cluster::nodes_are_ready(laptop)?;
-    cluster::up(laptop, &release)?;
+    cluster::up(laptop, &release, "")?;
     for (machine, old) in machines.into_iter().zip(balancers) {
         eventually("a new balancer", || {
             ensure!(balancer(machine)? != old, "process {old} still serves");
