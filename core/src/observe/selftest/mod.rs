@@ -22,6 +22,7 @@
 //! | the client is killed, suspended or cut off | the leader removes the run after [`LEASE`] |
 //! | the leader changes | none: the lease is in the state |
 //! | a node is down | it removes its containers and its copy of the volume when it returns |
+//! | an engine refuses to remove a volume, which the container of an orphaned task still uses | the leader asks again |
 //! | a user's service has joined a network of the run | the network stays until the service leaves it |
 
 #[cfg(test)]
@@ -134,7 +135,10 @@ pub fn clean_up(state: &State, now: Timestamp) -> Vec<Command> {
         name: volume.name.clone(),
     }));
     for list in state.all_node_volumes() {
-        let is_asked = |name: &str| list.removals.iter().any(|removal| removal.name == name);
+        let is_asked = |name: &str| {
+            let mut requests = list.removals.iter().filter(|removal| removal.name == name);
+            requests.any(|removal| removal.error.is_empty() || !retries_removals(now))
+        };
         let copies = list
             .volumes
             .iter()
@@ -148,6 +152,12 @@ pub fn clean_up(state: &State, now: Timestamp) -> Vec<Command> {
         }));
     }
     accepted(state, commands, now)
+}
+
+/// Refused removals are repeated in the first two of every twenty seconds. The state has no time of a refusal, and
+/// without a pause, a lasting one would fill the log.
+fn retries_removals(now: Timestamp) -> bool {
+    now.0 % 20_000 < 2_000
 }
 
 fn is_leased(state: &State, run: &str, now: Timestamp) -> bool {

@@ -195,6 +195,37 @@ fn a_removed_lease_ends_a_run_at_once_and_a_network_in_use_is_not_asked_for_agai
 }
 
 #[test]
+fn a_refused_removal_of_a_volume_is_repeated_after_a_pause() {
+    let mut world = world();
+    world.pass(LEASE);
+    play(&mut world);
+    report_volumes(&mut world, 1, &[&format!("{RUN}_data")], &[]);
+    for command in clean_up(&world.state, world.now) {
+        world.ok(command);
+    }
+    let requests_in_a_minute = |world: &World| {
+        let times = (0..60).map(|second| world.now.after(Duration::from_secs(second)));
+        times.flat_map(|now| clean_up(&world.state, now)).count()
+    };
+    assert_eq!(requests_in_a_minute(&world), 0);
+    let mut refused = world
+        .state
+        .node_volumes(&node_id(1))
+        .unwrap()
+        .removals
+        .clone();
+    "volume is in use".clone_into(&mut refused[0].error);
+    world.ok(Command::ReportVolumes(Box::new(VolumeReport {
+        node: node_id(1),
+        present: Vec::new(),
+        gone: Vec::new(),
+        is_partial: false,
+        refused,
+    })));
+    assert_eq!(requests_in_a_minute(&world), 6);
+}
+
+#[test]
 fn a_run_is_in_no_backup_and_has_no_findings() {
     let mut world = world();
     let hidden = hide(&world.state);
