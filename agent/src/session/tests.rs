@@ -422,8 +422,7 @@ async fn an_engine_that_comes_back_is_described_anew() {
     let hello = hello.description.unwrap();
     assert_eq!(hello.engine_version, "");
     // A busy engine needs longer than the start of a session waits for it.
-    node.runtime
-        .describe_in(std::time::Duration::from_millis(2100));
+    node.runtime.describe_in(Duration::from_millis(2100));
     let welcome = v1::Welcome {
         heartbeat_ms: 50,
         spec: None,
@@ -437,7 +436,7 @@ async fn an_engine_that_comes_back_is_described_anew() {
     };
     let back = session.hears("what the engine says", described).await;
     assert_eq!(back.engine_version, "1.0");
-    node.runtime.describe_in(std::time::Duration::ZERO);
+    node.runtime.describe_in(Duration::ZERO);
     // The engine stops answering during the session, and its last description stays valid.
     let away = crate::runtime::RuntimeError::Unavailable("away".to_owned());
     node.runtime.fail("list", away, 2);
