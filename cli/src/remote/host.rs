@@ -27,11 +27,6 @@ impl SshHost {
         }
     }
 
-    /// The address, name or alias. `None` for a host that is reached through AWS Systems Manager.
-    pub(crate) fn network_name(&self) -> Option<&str> {
-        self.cluster.is_none().then_some(&self.name)
-    }
-
     /// Reads `[USER@]CLUSTER[/INSTANCE]`.
     fn on_aws(text: &str) -> Result<Self, String> {
         let (user, rest) = text

@@ -31,4 +31,5 @@ pub(crate) use greeting::Greeting;
 pub(crate) use host::SshHost;
 pub(crate) use saved::{SavedCluster, SavedFile};
 pub(crate) use session::Session;
+pub(crate) use ssh::network_name;
 pub(crate) use target::{Chosen, SocketFrom, Target, connect, warn_of_overrides};

@@ -41,6 +41,27 @@ const END: Duration = Duration::from_secs(3);
 /// Bytes of messages to keep. The last lines say what failed.
 const KEPT: usize = 16 << 10;
 
+/// The address or the name to which `ssh` connects, also for an alias in its configuration. `None` for a host that is
+/// reached through AWS Systems Manager.
+pub(crate) async fn network_name(host: &SshHost) -> Option<String> {
+    if host.cluster.is_some() {
+        return None;
+    }
+    // This prints the configuration, and opens no connection.
+    let mut command = Command::new("ssh");
+    command
+        .args(["-G", "--", &host.name])
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    let output = timeout(END, command.output())
+        .await
+        .ok()
+        .and_then(Result::ok);
+    let text = String::from_utf8_lossy(output.as_ref().map_or(&[], |output| &output.stdout));
+    let configured = text.lines().find_map(|line| line.strip_prefix("hostname "));
+    Some(configured.unwrap_or(&host.name).to_owned())
+}
+
 /// A script that runs on a host. Dropping this ends its input, after which `ssh` exits cleanly; [`OPTIONS`] end it if
 /// the host is lost. A killed `ssh` sends no disconnect, so a session of Systems Manager would stay for 20 minutes.
 pub(super) struct Running {

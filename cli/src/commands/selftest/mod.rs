@@ -32,6 +32,7 @@ mod workloads;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use futures_util::future::join_all;
 use swarmlet_core::model::{Forward, Node, Role};
 use swarmlet_core::selftest::{LEASE, SCHEMA};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -40,7 +41,7 @@ use super::deploy::outcome::INTERRUPTED;
 use crate::args::{Format, SelftestArgs};
 use crate::client::Client;
 use crate::output::{natural, print};
-use crate::remote::Target;
+use crate::remote::{Target, network_name};
 use crate::waiting::Wait;
 use diagnosis::PublicUdp;
 use optional::IdleConnections;
@@ -100,12 +101,7 @@ pub(crate) async fn run(args: &SelftestArgs, target: &Target) -> Result<ExitCode
             facts.program_version
         );
     }
-    let entry_points = Vec::from_iter(
-        target
-            .chosen_hosts()?
-            .iter()
-            .map(|host| host.network_name().map(str::to_owned)),
-    );
+    let entry_points = join_all(target.chosen_hosts()?.iter().map(network_name)).await;
     let mut signals = [
         signal(SignalKind::interrupt())?,
         signal(SignalKind::terminate())?,

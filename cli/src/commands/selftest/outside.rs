@@ -21,7 +21,7 @@ const MAX_ENTRY_POINTS: usize = 4;
 const TURNS: usize = 3;
 
 /// Checks that all `tasks` answer this computer through each host. `names` are those of the user's SSH hosts, which may
-/// be aliases, so the nodes' `addresses` are tried if none of them answers.
+/// be behind a jump host, so the nodes' `addresses` are tried if none of them answers.
 pub(super) async fn this_computer(
     names: &[String],
     addresses: &[String],
