@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use swarmlet_core::model::{Role, TaskId};
-use swarmlet_proto::transport::{IdentityStore, channel};
+use swarmlet_core::model::TaskId;
+use swarmlet_proto::transport::{IdentityStore, bulk_channel};
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::exec_client::ExecClient;
 use swarmlet_proto::v1::exec_output::Kind;
@@ -88,7 +88,8 @@ impl Executor {
     }
 
     async fn serve(&self, address: SocketAddr, ticket: String) -> Result<(), Status> {
-        let mut client = ExecClient::new(channel(address, &self.identities, Role::Manager));
+        // A command cannot resume, so its connection must outlast a manager that stalls for seconds.
+        let mut client = ExecClient::new(bulk_channel(address, &self.identities));
         let (output, messages) = mpsc::channel(WAITING);
         let ticket = message(Kind::Ticket(ticket));
         // The queue is empty, so this does not wait.

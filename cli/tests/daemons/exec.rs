@@ -1,7 +1,9 @@
 //! Tests `swarmlet exec` on loopback clusters.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
+
+use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Output, wait_until};
 
@@ -105,4 +107,27 @@ fn input_reaches_its_end_and_a_client_that_ends_leaves_nothing_running() {
             false => Ok(()),
         }
     });
+}
+
+#[test]
+fn slow_a_command_outlasts_a_manager_that_stalls() {
+    let cluster = two();
+    let mut children =
+        ["ng.1", "ng.2"].map(|task| start(&cluster, &["-i", task, "sh", "-c", "echo; cat"]));
+    for child in &mut children {
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    }
+    let manager = cluster.pid(0, "daemon.pid");
+    cluster.signal(manager, Signal::STOP);
+    // A session with a manager ends after 3 s of silence.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    cluster.signal(manager, Signal::CONT);
+    for mut child in children {
+        child.stdin.take().unwrap().write_all(b"later").unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert_eq!(
+            (output.status.code(), &output.stdout[..]),
+            (Some(0), &b"later"[..])
+        );
+    }
 }
