@@ -116,7 +116,7 @@ pub(crate) fn passes_with_an_arm64_manager(laptop: &Laptop) -> Result<()> {
     passes(laptop, &["--kernel-path"])
 }
 
-/// Every check passes, except that the machines have no name server.
+/// Every check passes, except that the machines have no name server, and are too slow for some bursts of datagrams.
 fn passes(laptop: &Laptop, flags: &[&str]) -> Result<()> {
     let table = laptop.done(&format!(
         "swarmlet selftest --timeout 10m {}",
@@ -125,7 +125,8 @@ fn passes(laptop: &Laptop, flags: &[&str]) -> Result<()> {
     eprintln!("{table}");
     for row in table.lines() {
         if let ["skipped" | "warning", check, ..] = row.split_whitespace().collect::<Vec<_>>()[..] {
-            ensure!(check == "outside-names", "{row}");
+            let is_overflow = row.ends_with("% of the datagrams are lost");
+            ensure!(check == "outside-names" || is_overflow, "{row}");
         }
     }
     Ok(())
