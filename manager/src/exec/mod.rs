@@ -6,8 +6,8 @@
 //!       └──── messages ────┘  └───────────────── Serve, with the ticket ────────┘
 //! ```
 //!
-//! Any manager can do this from its own applied state, without a leader. The agent opens a connection of the same
-//! kind as for logs, and [`relay`] passes the messages on in both directions. Nothing is read ahead: at most a few
+//! Any manager can do this from its own applied state, without a leader. The agent opens a separate
+//! connection, as for logs, and [`relay`] passes the messages on in both directions. Nothing is read ahead: at most a few
 //! messages per direction wait here, and neither direction delays the other. `core::exec` chooses the task, and
 //! `agent/src/executor.rs` runs the command.
 

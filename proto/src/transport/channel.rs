@@ -44,8 +44,8 @@ pub fn channel(address: SocketAddr, identities: &IdentityStore, expected: Role) 
     connect(endpoint(), address, identities, expected)
 }
 
-/// Creates a [`channel`] to a manager for Raft or [bulk data](crate::bulk). It tolerates a long silence, because a host that
-/// writes gigabytes can stall for seconds, and a lost connection loses all progress.
+/// Creates a [`channel`] to a manager for Raft, [bulk data](crate::bulk) or a user's command. It tolerates a long silence,
+/// because a host that writes gigabytes can stall for seconds, and a lost connection loses all progress.
 #[must_use]
 pub fn bulk_channel(address: SocketAddr, identities: &IdentityStore) -> Channel {
     let patient = endpoint()
