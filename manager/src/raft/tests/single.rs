@@ -56,7 +56,8 @@ async fn it_resumes_with_its_state() {
     assert!(matches!(again, Err(RaftError::AlreadyBootstrapped)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// On one thread, the proposals are queued before the leader takes any. On two, it races with them.
+#[tokio::test]
 async fn concurrent_proposals_share_entries() {
     let cluster = Cluster::of(1, 10_000).await;
     let raft = cluster.raft(1);
