@@ -16,8 +16,37 @@ const FIELDS: [(&str, &str); 5] = [
     ("minute", "0 to 59"),
     ("hour", "0 to 23"),
     ("day of the month", "1 to 31"),
-    ("month", "1 to 12"),
-    ("day of the week", "0 to 7 (0 and 7 are Sunday)"),
+    ("month", "1 to 12 or JAN to DEC"),
+    (
+        "day of the week",
+        "0 to 7 (0 and 7 are Sunday) or MON to SUN",
+    ),
+];
+
+/// The short forms of a crontab.
+const MACROS: [(&str, &str); 7] = [
+    ("@yearly", "0 0 1 1 *"),
+    ("@annually", "0 0 1 1 *"),
+    ("@monthly", "0 0 1 * *"),
+    ("@weekly", "0 0 * * 0"),
+    ("@daily", "0 0 * * *"),
+    ("@midnight", "0 0 * * *"),
+    ("@hourly", "0 * * * *"),
+];
+
+/// The last value of each field, and the names of its values from 1.
+const VALUES: [(u8, &str); 5] = [
+    (59, ""),
+    (23, ""),
+    (31, ""),
+    (
+        12,
+        "january february march april may june july august september october november december",
+    ),
+    (
+        6,
+        "monday tuesday wednesday thursday friday saturday sunday",
+    ),
 ];
 
 /// An expression that lists every value of every field is shorter.
@@ -31,7 +60,8 @@ pub struct Calendar {
 }
 
 impl Calendar {
-    /// Reads Compose's syntax: five numeric fields with lists, ranges and steps. `zone` is an IANA name.
+    /// Reads the syntax of a crontab: five fields with lists, ranges, steps and names, or a form such as `@daily`.
+    /// `zone` is an IANA name.
     ///
     /// # Errors
     /// The zone is unknown, or the expression is wrong. The text has the column of the mistake.
@@ -42,8 +72,7 @@ impl Calendar {
             )));
         }
         let invalid = |why: String| InvalidSpec(format!("invalid schedule {expression:?}: {why}"));
-        check_fields(expression).map_err(invalid)?;
-        let cron = parser().parse(expression);
+        let cron = parser().parse(&numeric(expression).map_err(invalid)?);
         Ok(Self {
             cron: cron.map_err(|error| invalid(error.to_string()))?,
             zone: time_zone(zone)?,
@@ -61,6 +90,14 @@ impl Calendar {
                 "invalid schedule {expression:?}: none of its months has such a day"
             ))),
         }
+    }
+
+    /// Whether a valid expression has only the syntax of Compose, which versions before 0.4 read.
+    #[must_use]
+    pub fn is_numeric(expression: &str) -> bool {
+        numeric(expression).map_or(true, |text| {
+            text.split(' ').eq(expression.split_whitespace())
+        })
     }
 
     /// Checks the name of a time zone.
@@ -118,9 +155,17 @@ fn parser() -> CronParser {
     builder.fixed_time_rule(FixedTimeRule::NoWildcard).build()
 }
 
-/// Finds the first mistake. The library's errors have no position, so it gets each entry alone. It also accepts
-/// names and seconds, which Compose does not.
-fn check_fields(expression: &str) -> Result<(), String> {
+/// The expression with numbers only, or its first mistake. The library's errors have no position, so it gets each entry
+/// alone. It also accepts seconds and letters such as `L`, which a crontab does not.
+fn numeric(expression: &str) -> Result<String, String> {
+    if expression.trim_start().starts_with('@') {
+        let found = MACROS
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(expression.trim()));
+        return found.map(|(_, fields)| (*fields).to_owned()).ok_or_else(|| {
+            "expected @hourly, @daily, @weekly, @monthly, @yearly, or five fields such as \"*/15 * * * *\"".to_owned()
+        });
+    }
     let count = expression.split_whitespace().count();
     if count != FIELDS.len() {
         return Err(format!(
@@ -128,14 +173,15 @@ fn check_fields(expression: &str) -> Result<(), String> {
         ));
     }
     let is_allowed = |c: char| c.is_ascii_digit() || "*-/".contains(c);
-    let mut end = 0;
+    let (mut end, mut fields) = (0, Vec::new());
     for (index, field) in expression.split_whitespace().enumerate() {
         let mut start = end + expression[end..].find(field).unwrap_or(0);
         end = start + field.len();
+        let mut entries = Vec::new();
         for entry in field.split(',') {
-            let mut alone = ["*"; FIELDS.len()];
-            alone[index] = entry;
-            let is_plain = !entry.is_empty() && entry.chars().all(is_allowed);
+            let (numbers, mut alone) = (numeric_entry(entry, index), ["*"; FIELDS.len()]);
+            alone[index] = &numbers;
+            let is_plain = !entry.is_empty() && numbers.chars().all(is_allowed);
             if !is_plain || parser().parse(&alone.join(" ")).is_err() {
                 let column = expression[..start].chars().count() + 1;
                 let (name, values) = FIELDS[index];
@@ -145,9 +191,42 @@ fn check_fields(expression: &str) -> Result<(), String> {
                 ));
             }
             start += entry.len() + 1;
+            entries.push(numbers);
         }
+        fields.push(entries.join(","));
     }
-    Ok(())
+    Ok(fields.join(" "))
+}
+
+/// `1-5` for `MON-FRI`, and `5-59/15` for the minutes `5/15`.
+fn numeric_entry(entry: &str, field: usize) -> String {
+    let (last, names) = VALUES[field];
+    let (range, step) = entry.split_at(entry.find('/').unwrap_or(entry.len()));
+    let number = |word: &str| {
+        let is_meant = |name: &str| {
+            [name, &name[..3]]
+                .iter()
+                .any(|form| form.eq_ignore_ascii_case(word))
+        };
+        names
+            .split_whitespace()
+            .position(is_meant)
+            .map_or(word.to_owned(), |position| (position + 1).to_string())
+    };
+    // Sunday begins a range as 0, and ends it as 7.
+    let first = |word: &str| {
+        if word.to_ascii_lowercase().starts_with("sun") {
+            number(word).replace('7', "0")
+        } else {
+            number(word)
+        }
+    };
+    match range.split_once('-') {
+        Some((from, to)) if from.eq_ignore_ascii_case(to) => format!("{0}-{0}{step}", first(from)),
+        Some((from, to)) => format!("{}-{}{step}", first(from), number(to)),
+        None if step.is_empty() || range == "*" => format!("{}{step}", first(range)),
+        None => format!("{}-{last}{step}", first(range)),
+    }
 }
 
 #[cfg(test)]
@@ -215,14 +294,19 @@ mod tests {
             ("0 0 L * *", "\"L\" at column 5"),
             ("0 0 * 5-2 *", "\"5-2\" at column 7 is not a valid month"),
             (
-                "0 0 * * MON",
-                "\"MON\" at column 9 is not a valid day of the week",
+                "0 0 * * MO",
+                "\"MO\" at column 9 is not a valid day of the week",
             ),
+            (
+                "0 0 MON * *",
+                "\"MON\" at column 5 is not a valid day of the month",
+            ),
+            ("0 0 * * FRI-MON", "\"FRI-MON\" at column 9"),
             ("*/0 * * * *", "\"*/0\" at column 1"),
-            ("5/10 * * * *", "\"5/10\" at column 1"),
+            ("60/10 * * * *", "\"60/10\" at column 1"),
             ("1, * * * *", "\"\" at column 3"),
             ("0\u{a0}0 é * *", "\"é\" at column 5"),
-            ("@daily", "expected 5 fields, but found 1"),
+            ("@reboot", "expected @hourly, @daily"),
             ("0 0 3 * * *", "expected 5 fields, but found 6"),
             ("0 0 30 2 *", "none of its months has such a day"),
         ] {
@@ -230,6 +314,29 @@ mod tests {
             assert!(error.contains(expected), "{expression}: {error}");
         }
         assert_eq!(Calendar::check_expression("*/15 8-18/2 1,15 * 1-5"), Ok(()));
+    }
+
+    #[test]
+    fn the_forms_of_a_crontab_mean_their_numbers() {
+        for (expression, expected) in [
+            ("@daily", "0 0 * * *"),
+            (" @Weekly ", "0 0 * * 0"),
+            ("5/15 2/6 * * *", "5-59/15 2-23/6 * * *"),
+            ("0 9 * jan,July-SEP MON-FRI", "0 9 * 1,7-9 1-5"),
+            (
+                "0 9 * * sun,SAT-SUN,sunday-tue,SUN-SUN,mon/2",
+                "0 9 * * 0,6-7,0-2,0-0,1-6/2",
+            ),
+        ] {
+            assert_eq!(numeric(expression).as_deref(), Ok(expected));
+            assert!(!Calendar::is_numeric(expression) && Calendar::is_numeric(expected));
+        }
+        let weekend = [
+            "Sat 2027-01-02 00:05 UTC",
+            "Sat 2027-01-02 00:45 UTC",
+            "Sun 2027-01-03 00:05 UTC",
+        ];
+        check("5/40 0 * * SAT-SUN", "UTC", "2027-01-01", &weekend);
     }
 
     #[test]

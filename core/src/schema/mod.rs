@@ -267,6 +267,18 @@ pub const FEATURES: &[Feature] = &[
         schema: crate::rules::RECOVERY,
         is_used: |asked| matches!(asked, Asked::Service(spec) if spec.has_load_marks()),
     },
+    Feature {
+        name: "a schedule with names, with `@`, or with a step such as `5/15`",
+        schema: 4,
+        is_used: |asked| match asked {
+            Asked::Service(spec) => spec
+                .triggers
+                .schedule
+                .iter()
+                .any(|text| !crate::model::Calendar::is_numeric(text)),
+            _ => false,
+        },
+    },
     RECOVERY,
     // Only managers see them. `apply` records neither gates nor former ports under an earlier schema.
     Feature {
