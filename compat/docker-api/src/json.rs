@@ -119,6 +119,26 @@ impl Shape {
         }
     }
 
+    /// Every field with its zero value in Go, and one item in each list.
+    pub(crate) fn fields(self) -> Value {
+        let fields = match self {
+            Self::List(item) => return json!([item.fields()]),
+            Self::Object(fields) => fields.to_vec(),
+            Self::Extended(fields, more) => [fields, &more()].concat(),
+            _ => return self.zero(),
+        };
+        let zero = |field| match field {
+            Field::Given(shape @ (Self::Object([_, ..]) | Self::Extended(..)))
+            | Field::Always(shape)
+            | Field::Filled(shape) => shape.fields(),
+            Field::Given(_) | Field::Ignored(_) | Field::Refused(_) => Value::Null,
+        };
+        fields
+            .into_iter()
+            .map(|(name, field)| (name, zero(field)))
+            .collect()
+    }
+
     fn zero(self) -> Value {
         match self {
             Self::Flag => json!(false),

@@ -41,7 +41,9 @@ mod json;
 mod server;
 mod spec;
 mod tls;
+mod views;
 
 pub use api::{Api, Membership};
 pub use server::{USER, serve};
 pub use tls::{TlsError, TlsPort};
+pub use views::{InvalidView, View};

@@ -132,7 +132,7 @@ fn number(kind: FileKind) -> i32 {
     v1::FileKind::from(kind).into()
 }
 
-fn shown(file: &StoredFile) -> Value {
+pub(crate) fn shown(file: &StoredFile) -> Value {
     let data =
         (file.kind == FileKind::Config).then(|| BASE64_STANDARD.encode(&file.spec.content.0));
     let templating = file

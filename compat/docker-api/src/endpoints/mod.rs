@@ -1,14 +1,14 @@
 //! Decides for each request whether swarmlet or the engine answers it.
 
 mod events;
-mod files;
+pub(crate) mod files;
 mod logs;
 pub(crate) mod networks;
-mod nodes;
-mod services;
+pub(crate) mod nodes;
+pub(crate) mod services;
 mod swarm;
 mod system;
-mod tasks;
+pub(crate) mod tasks;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};

@@ -271,7 +271,7 @@ fn contains(text: &Value, wanted: &str) -> bool {
     format!("^{}$", text.text()).contains(wanted)
 }
 
-fn shown(network: &Network) -> Value {
+pub(crate) fn shown(network: &Network) -> Value {
     let mut json = predefined(network.id.as_str(), &network.spec.name, "overlay");
     json["Created"] = json!(network.created_at);
     json["Internal"] = json!(network.spec.internal);

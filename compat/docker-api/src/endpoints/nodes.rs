@@ -89,7 +89,7 @@ pub(super) async fn remove(api: &Api, call: Call, id: &str) -> Result {
     Ok(call.warned(()))
 }
 
-fn shown((node, status): &(Node, String), tls: &Value) -> Value {
+pub(crate) fn shown((node, status): &(Node, String), tls: &Value) -> Value {
     let (description, resources) = (&node.description, &node.description.resources);
     let architecture = match description.platform.go_arch() {
         "amd64" => "x86_64",

@@ -36,7 +36,7 @@ pub(super) async fn list(api: &Api, call: Call) -> Result {
         false => None,
     };
     let one = |service| {
-        let mut json = shown(api, service, &networks)?;
+        let mut json = shown(&(api.membership)().address, service, &networks)?;
         if let Some(tasks) = &tasks {
             json["ServiceStatus"] = status(service, tasks);
         }
@@ -47,7 +47,11 @@ pub(super) async fn list(api: &Api, call: Call) -> Result {
 
 pub(super) async fn inspect(api: &Api, call: Call, id: &str) -> Result {
     let service = api.service(id).await?;
-    let mut json = shown(api, &service, &api.networks().await?)?;
+    let mut json = shown(
+        &(api.membership)().address,
+        &service,
+        &api.networks().await?,
+    )?;
     if call.flag("insertDefaults") {
         spec::insert_defaults(&mut json["Spec"], &service.spec)?;
     }
@@ -185,7 +189,8 @@ fn warnings(call: Call, of_cluster: Vec<String>) -> Option<Vec<String>> {
     Some([call.warnings, of_cluster].concat()).filter(|all| !all.is_empty())
 }
 
-fn shown(api: &Api, service: &Service, networks: &[Network]) -> Result<Value> {
+/// `address` is that of the node which answers.
+pub(crate) fn shown(address: &str, service: &Service, networks: &[Network]) -> Result<Value> {
     let (json, form) = (
         spec::show(&service.spec, networks)?,
         Form::of(&service.spec),
@@ -212,7 +217,7 @@ fn shown(api: &Api, service: &Service, networks: &[Network]) -> Result<Value> {
         "Version": {"Index": service.version},
         "CreatedAt": service.created_at,
         "UpdatedAt": service.updated_at,
-        "Endpoint": endpoint(api, service, &json["EndpointSpec"], networks),
+        "Endpoint": endpoint(address, service, &json["EndpointSpec"], networks),
         "Spec": json,
         "PreviousSpec": previous,
         "UpdateStatus": update.map(|status| sparse(json!({
@@ -225,7 +230,7 @@ fn shown(api: &Api, service: &Service, networks: &[Network]) -> Result<Value> {
     })))
 }
 
-fn endpoint(api: &Api, service: &Service, written: &Value, networks: &[Network]) -> Value {
+fn endpoint(address: &str, service: &Service, written: &Value, networks: &[Network]) -> Value {
     let mut json =
         json!({"Spec": if written.is_null() { json!({"Mode": "vip"}) } else { written.clone() }});
     let ports = service
@@ -244,7 +249,7 @@ fn endpoint(api: &Api, service: &Service, written: &Value, networks: &[Network])
         .ports
         .iter()
         .any(|port| port.mode == PortMode::Ingress && port.address.is_none());
-    let own = Some((api.membership)().address).filter(|address| ingress && address.contains('.'));
+    let own = Some(address).filter(|address| ingress && address.contains('.'));
     let ingress =
         own.map(|address| json!({"NetworkID": INGRESS_ID, "Addr": format!("{address}/32")}));
     let addresses = service.addresses.iter().filter_map(|one| {

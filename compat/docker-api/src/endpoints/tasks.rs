@@ -73,14 +73,15 @@ pub(super) async fn list(api: &Api, call: Call) -> Result {
 /// Also finds the tasks of a removed service, because `docker service logs` asks for every task that has sent a line.
 pub(super) async fn inspect(api: &Api, id: &str) -> Result {
     let (task, services) = (find(api, id).await?, api.services(None).await?);
+    ok(inspected(&task, &services, &api.networks().await?)?)
+}
+
+pub(crate) fn inspected(task: &Task, services: &[Service], networks: &[Network]) -> Result<Value> {
     let service = services
         .iter()
         .find(|Service { id, .. }| *id == task.service);
-    ok(shown(
-        &task,
-        service.map(|service| service.spec.mode).unwrap_or_default(),
-        &api.networks().await?,
-    )?)
+    let mode = service.map(|service| service.spec.mode);
+    shown(task, mode.unwrap_or_default(), networks)
 }
 
 pub(super) async fn find(api: &Api, text: &str) -> Result<Task> {

@@ -207,6 +207,11 @@ pub(crate) fn show(spec: &ServiceSpec, networks: &[Network]) -> Result<Value> {
     })
 }
 
+/// The fields of Docker's `ServiceSpec`, with their zero values.
+pub(crate) fn fields() -> Value {
+    shape::SERVICE.fields()
+}
+
 /// Adds swarmlet's defaults where Docker adds its own. Some clients write them back, which must change nothing.
 pub(crate) fn insert_defaults(json: &mut Value, spec: &ServiceSpec) -> Result<()> {
     let task = &mut json["TaskTemplate"];
