@@ -35,6 +35,14 @@ impl Filters {
         }
     }
 
+    /// Makes the values of a key lower case.
+    pub(crate) fn lowercase(mut self, key: &str) -> Self {
+        for value in self.0.get_mut(key).into_iter().flatten() {
+            value.make_ascii_lowercase();
+        }
+        self
+    }
+
     /// Refuses all other values of a key.
     pub(crate) fn among(self, key: &str, known: &[&str]) -> Result<Self> {
         match self

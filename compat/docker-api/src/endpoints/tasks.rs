@@ -28,6 +28,7 @@ pub(super) async fn list(api: &Api, call: Call) -> Result {
     let filters = call
         .filters()?
         .only(&KEYS)?
+        .lowercase("desired-state")
         .among("desired-state", &states.each_ref().map(String::as_str))?;
     let (mut services, mut nodes) = (Vec::new(), Vec::new());
     for name in filters.values("service") {
