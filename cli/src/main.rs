@@ -32,6 +32,7 @@ mod remote;
 mod runtime;
 mod small_file;
 mod spec;
+mod template;
 mod terminal;
 mod top;
 mod ui;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Filter, Format, ProjectFlags};
+use super::{Filter, OutputFormat, ProjectFlags};
 use crate::values::{Since, since};
 
 /// `swarmlet events`.
@@ -21,9 +21,9 @@ pub(crate) struct EventsArgs {
     /// include tasks.
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
-    /// Print as table (readable lines) or json
-    #[arg(long, value_enum, default_value = "table")]
-    pub(crate) format: Format,
+    /// Print as table (readable lines) or json, or with a Go template
+    #[arg(long, default_value = "table")]
+    pub(crate) format: OutputFormat,
     #[command(flatten)]
     pub(crate) project: ProjectFlags,
 }

@@ -76,7 +76,7 @@ pub(crate) use node::{
     NodeCommand, NodeInspectArgs, NodeLsArgs, NodePsArgs, NodeRmArgs, NodeRoleArgs, NodeUpdateArgs,
 };
 pub(crate) use plan::DryRunFlags;
-pub(crate) use printed::{InspectFlags, ListFlags};
+pub(crate) use printed::{InspectFlags, ListFlags, OutputFormat, TaskListFlags};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
 pub(crate) use route::{RouteCommand, RouteLogsArgs};
 pub(crate) use run::RunArgs;
@@ -313,9 +313,9 @@ pub(crate) enum Format {
 /// `swarmlet info`.
 #[derive(Debug, Args)]
 pub(crate) struct InfoArgs {
-    /// Print as table or json
-    #[arg(long, value_enum, default_value = "table")]
-    pub(crate) format: Format,
+    /// Print as table or json, or with a Go template
+    #[arg(short, long, default_value = "table")]
+    pub(crate) format: OutputFormat,
 }
 
 /// `swarmlet completion`.
@@ -326,7 +326,7 @@ pub(crate) struct CompletionArgs {
     pub(crate) shell: clap_complete::Shell,
 }
 
-/// A filter of a list, `KEY=VALUE`.
+/// A filter of a list, `KEY=VALUE`. One with an empty key passes everything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Filter {
     /// The attribute to compare.
@@ -341,11 +341,17 @@ impl std::str::FromStr for Filter {
     fn from_str(text: &str) -> Result<Self, String> {
         let (key, value) = text
             .split_once('=')
+            .filter(|(key, _)| !key.trim().is_empty())
+            .or(text.is_empty().then_some(("", "")))
             .ok_or("invalid filter: expected KEY=VALUE")?;
-        Ok(Self {
-            key: key.trim().to_lowercase(),
-            value: value.trim().to_owned(),
-        })
+        let (key, value) = (key.trim().to_lowercase(), value.trim());
+        // Tables show `Running`, and Docker accepts that.
+        let value = if key == "desired-state" {
+            value.to_lowercase()
+        } else {
+            value.to_owned()
+        };
+        Ok(Self { key, value })
     }
 }
 

@@ -44,6 +44,9 @@ pub(crate) struct NetworkCreateArgs {
     /// Label of the network
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) label: Vec<(String, String)>,
+    /// Option of Docker's driver: com.docker.network.driver.mtu=N, or encrypted, which is the default
+    #[arg(short, long, value_name = "KEY[=VALUE]")]
+    pub(crate) opt: Vec<String>,
     /// Accepted for scripts written for Docker Swarm; only `overlay` is allowed, and it has no
     /// effect
     #[arg(short, long, value_name = "DRIVER", value_parser = ["overlay"])]
@@ -56,9 +59,12 @@ pub(crate) struct NetworkCreateArgs {
 /// `network ls`.
 #[derive(Debug, Args)]
 pub(crate) struct NetworkLsArgs {
-    /// Show only networks with id=, name=, label=
+    /// Show only networks with id=, name=, label=, driver=, scope=, type=, dangling=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
+    /// Do not shorten ids
+    #[arg(long)]
+    pub(crate) no_trunc: bool,
     #[command(flatten)]
     pub(crate) printed: ListFlags,
 }
@@ -76,6 +82,9 @@ pub(crate) struct NetworkInspectArgs {
 /// `network rm`.
 #[derive(Debug, Args)]
 pub(crate) struct NetworkRmArgs {
+    /// Succeed if a network does not exist
+    #[arg(short, long)]
+    pub(crate) force: bool,
     /// Id, id prefix or name
     #[arg(required = true, value_name = "NETWORK")]
     pub(crate) networks: Vec<String>,

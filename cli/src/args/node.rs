@@ -55,11 +55,8 @@ pub(crate) struct NodePsArgs {
     /// Show only tasks with id=, name=, desired-state=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
-    /// Do not shorten ids, errors and images
-    #[arg(long)]
-    pub(crate) no_trunc: bool,
     #[command(flatten)]
-    pub(crate) printed: ListFlags,
+    pub(crate) printed: super::TaskListFlags,
     /// Id, id prefix, host name or "self"
     #[arg(default_value = "self", value_name = "NODE")]
     pub(crate) nodes: Vec<String>,

@@ -136,11 +136,8 @@ pub(crate) struct ServicePsArgs {
     /// Show only tasks with id=, name=, node=, desired-state=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub(crate) filter: Vec<Filter>,
-    /// Do not shorten ids, errors and images
-    #[arg(long)]
-    pub(crate) no_trunc: bool,
     #[command(flatten)]
-    pub(crate) printed: ListFlags,
+    pub(crate) printed: super::TaskListFlags,
     /// Id, id prefix or name
     #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,

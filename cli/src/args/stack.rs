@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{BuildFlags, DryRunFlags, ExecArgs, ImageFlags, ListFlags, StackLogsArgs, WaitFlags};
+use super::{
+    BuildFlags, DryRunFlags, ExecArgs, Filter, ImageFlags, ListFlags, StackLogsArgs, WaitFlags,
+};
 
 /// Commands on stacks.
 #[derive(Debug, Subcommand)]
@@ -147,6 +149,9 @@ pub(crate) struct StackLsArgs {
 /// `stack services`.
 #[derive(Debug, Args)]
 pub(crate) struct StackServicesArgs {
+    /// Show only services with id=, name=, label=, mode=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
     pub(crate) printed: ListFlags,
     #[command(flatten)]
@@ -156,11 +161,11 @@ pub(crate) struct StackServicesArgs {
 /// `stack ps`.
 #[derive(Debug, Args)]
 pub(crate) struct StackPsArgs {
-    /// Do not shorten ids, errors and images
-    #[arg(long)]
-    pub(crate) no_trunc: bool,
+    /// Show only tasks with id=, name=, node=, desired-state=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub(crate) filter: Vec<Filter>,
     #[command(flatten)]
-    pub(crate) printed: ListFlags,
+    pub(crate) printed: super::TaskListFlags,
     #[command(flatten)]
     pub(crate) stack: StackName,
 }

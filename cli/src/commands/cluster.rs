@@ -6,7 +6,7 @@ use swarmlet_core::model::{Role, Timestamp};
 use swarmlet_proto::v1;
 
 use super::backup_schedule;
-use crate::args::{ClusterCommand, Format, InfoArgs, JoinTokenArgs};
+use crate::args::{ClusterCommand, InfoArgs, JoinTokenArgs, OutputFormat};
 use crate::client::{Client, call};
 use crate::output::{Row, Style, list, print};
 
@@ -194,17 +194,56 @@ pub(crate) async fn info(args: &InfoArgs, client: &Client) -> Result<()> {
             state_sha256: raft.state_sha256,
         }),
     };
-    let style = match args.format {
-        Format::Table => Style::Table,
-        Format::Json => Style::Json,
-    };
-    print(&list(&[row], style)?)?;
+    if let OutputFormat::Template(template) = &args.format {
+        return Ok(print(&template.line(
+            docker_info(&row, template, client).await?,
+            &serde_json::to_value(&row)?,
+        )?)?);
+    }
+    print(&list(&[row], Style::from(&args.format))?)?;
     // The command still succeeds: scripts use it to see whether the daemon runs.
-    if info.has_leader == Some(false) && matches!(args.format, Format::Table) {
+    if info.has_leader == Some(false) && args.format == OutputFormat::Table {
         eprintln!(
             "WARNING: this node finds no leader, or the managers refuse it, so it gets no changes. \
              `swarmlet doctor` has the details."
         );
     }
     Ok(())
+}
+
+/// The part of `docker info` that describes the swarm.
+async fn docker_info(
+    row: &InfoRow,
+    template: &crate::template::Template,
+    client: &Client,
+) -> Result<serde_json::Value> {
+    let is_manager = row.role == "manager";
+    // Only a manager can count them, and only with a leader.
+    let counts = is_manager
+        && ["Nodes", "Managers"]
+            .iter()
+            .any(|name| template.mentions(name));
+    let nodes = if counts {
+        client.nodes().await?
+    } else {
+        Vec::new()
+    };
+    let address = row
+        .address
+        .parse::<std::net::SocketAddr>()
+        .map(|address| address.ip().to_string());
+    let mut swarm = serde_json::json!({
+        "LocalNodeState": if row.state == "starting" { "pending" } else { &row.state },
+        "NodeID": row.node, "NodeAddr": address.unwrap_or_default(), "ControlAvailable": is_manager, "Error": "",
+        "Cluster": is_manager.then(|| serde_json::json!({"ID": row.cluster})),
+    });
+    let managers = nodes
+        .iter()
+        .filter(|(node, _)| node.manager.is_some())
+        .count();
+    template.add(
+        &mut swarm,
+        &serde_json::json!({"Nodes": nodes.len(), "Managers": managers}),
+    );
+    Ok(serde_json::json!({"Swarm": swarm, "ServerVersion": row.version}))
 }

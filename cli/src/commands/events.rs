@@ -10,9 +10,9 @@ use swarmlet_proto::v1;
 use swarmlet_proto::v1::read_events_request::Begin;
 
 use super::project::name::{self, Prefer};
-use crate::args::{EventsArgs, Format};
+use crate::args::{EventsArgs, OutputFormat};
 use crate::event_stream::EventStream;
-use crate::output::{event_json, event_line};
+use crate::output::{event_json, event_line, event_text};
 use crate::remote::Target;
 use crate::values::Since;
 
@@ -53,9 +53,12 @@ pub(crate) async fn run(mut args: EventsArgs, target: &Target) -> Result<()> {
         }
         let events = message.events.iter();
         let shown = events.filter(|event| filter::passes(&args.filter, event));
-        let text: String = match args.format {
-            Format::Table => shown.map(event_line).collect(),
-            Format::Json => shown.map(event_json).collect::<Result<_, _>>()?,
+        let text: String = match &args.format {
+            OutputFormat::Table => shown.map(event_line).collect(),
+            OutputFormat::Json => shown.map(event_json).collect::<Result<_, _>>()?,
+            OutputFormat::Template(template) => shown
+                .map(|event| event_text(event, template))
+                .collect::<Result<_>>()?,
         };
         match write(&text) {
             // The reader has closed the pipe (`swarmlet events -f | head -1`).

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use swarmlet_core::model::{AwsSecret, Content, FileKind, FileSpec};
+use swarmlet_docker_api::View;
 use swarmlet_proto::clock::now;
 use swarmlet_proto::v1;
 
@@ -120,11 +121,24 @@ async fn inspect(kind: FileKind, args: &FileInspectArgs, client: &Client) -> Res
     let mut failures = Failures::default();
     for name in &args.names {
         match client.files(kind, Some(name.clone())).await {
-            Ok(files) => found.extend(files.into_iter().map(InspectedFile::from)),
+            Ok(files) => found.extend(files),
             Err(error) => failures.note(&error),
         }
     }
-    print_inspected(&found, &args.printed)?;
+    let mut views: Vec<View> = found.iter().map(View::of_file).collect();
+    // In Go, the data are bytes, which only `json` writes in base64.
+    if kind == FileKind::Config
+        && args
+            .printed
+            .template()
+            .is_some_and(|template| !template.mentions("json"))
+    {
+        for (view, file) in views.iter_mut().zip(&found) {
+            view.json["Spec"]["Data"] = String::from_utf8_lossy(&file.spec.content.0).into();
+        }
+    }
+    let found: Vec<_> = found.into_iter().map(InspectedFile::from).collect();
+    print_inspected(&found, views, &args.printed)?;
     failures.result()
 }
 

@@ -54,10 +54,13 @@ use std::fmt::Display;
 
 use anyhow::{Result, bail};
 use serde::Serialize;
+use serde_json::Value;
+use swarmlet_docker_api::View;
 use swarmlet_proto::clock::now;
 
 use crate::args::{Filter, InspectFlags};
 use crate::output::print;
+use crate::template::Template;
 
 /// Prints the warnings of an answer. Each one ends with an empty line, as in Docker.
 fn warn(warnings: &[String]) {
@@ -71,9 +74,15 @@ fn warn(warnings: &[String]) {
     }
 }
 
-/// Prints what `inspect` has found.
-fn print_inspected<T: Display + Serialize>(found: &[T], printed: &InspectFlags) -> Result<()> {
-    if printed.for_people() {
+/// Prints what `inspect` has found. `views` has Docker's form of each object.
+fn print_inspected<T: Display + Serialize>(
+    found: &[T],
+    views: Vec<View>,
+    printed: &InspectFlags,
+) -> Result<()> {
+    if let Some(template) = printed.template() {
+        print_templated(template, views, &serde_json::to_string(found)?)?;
+    } else if printed.for_people() {
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         print(&texts.join("\n"))?;
     } else {
@@ -82,10 +91,22 @@ fn print_inspected<T: Display + Serialize>(found: &[T], printed: &InspectFlags) 
     Ok(())
 }
 
+/// `own` is the JSON that `inspect` prints for the same objects.
+fn print_templated(template: &Template, views: Vec<View>, own: &str) -> Result<()> {
+    for (View { mut json, fields }, own) in views
+        .into_iter()
+        .zip(serde_json::from_str::<Vec<Value>>(own)?)
+    {
+        template.fill(&mut json, &fields);
+        print(&template.line(json, &own)?)?;
+    }
+    Ok(())
+}
+
 /// Refuses unknown filters. Otherwise a typing error would show everything or nothing.
 fn check_filters(filters: &[Filter], known: &[&str]) -> Result<()> {
     for Filter { key, value } in filters {
-        if !known.contains(&key.as_str()) {
+        if !key.is_empty() && !known.contains(&key.as_str()) {
             bail!(
                 "invalid filter '{key}': expected one of {}",
                 known.join(", ")
@@ -105,6 +126,7 @@ fn values_of(key: &str) -> &'static [&'static str] {
     match key {
         "availability" => &["active", "pause", "drain"],
         "desired-state" => &["running", "ready", "accepted", "shutdown", "remove"],
+        "dangling" => &["true", "false", "1", "0"],
         "membership" => &["accepted", "pending"],
         "mode" => &["replicated", "global", "replicated-job", "global-job"],
         "role" => &["manager", "worker"],
@@ -113,14 +135,19 @@ fn values_of(key: &str) -> &'static [&'static str] {
 }
 
 /// Whether an object matches the filters: one of the filters with the same key must match, and
-/// all keys must match.
+/// all keys must match. As in Docker, all labels must match.
 fn passes(filters: &[Filter], matches: impl Fn(&str, &str) -> bool) -> bool {
-    filters.iter().all(|filter| {
-        filters
-            .iter()
-            .filter(|other| other.key == filter.key)
-            .any(|other| matches(&other.key, &other.value))
-    })
+    filters
+        .iter()
+        .filter(|filter| !filter.key.is_empty())
+        .all(|filter| {
+            filters
+                .iter()
+                .filter(|other| {
+                    other.key == filter.key && (other == &filter || !other.key.ends_with("label"))
+                })
+                .any(|other| matches(&other.key, &other.value))
+        })
 }
 
 /// Whether labels match `KEY` or `KEY=VALUE`.
@@ -170,6 +197,10 @@ mod tests {
         assert!(passes(&filters(&["name=x", "name=ng"]), matches));
         assert!(passes(&filters(&["name=ng", "id=1"]), matches));
         assert!(!passes(&filters(&["name=ng", "id=2"]), matches));
+        assert!(passes(&filters(&["", "name=ng"]), matches));
+        let has_label = |_: &str, value: &str| value != "c";
+        assert!(passes(&filters(&["label=a", "label=b"]), has_label));
+        assert!(!passes(&filters(&["label=a", "label=c"]), has_label));
         let error = check_filters(&filters(&["colour=red"]), &["id", "name"]).unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -8,6 +8,7 @@ use swarmlet_core::inner_volumes;
 use swarmlet_core::model::{
     Availability, ManagerInfo, Node, NodeProblem, NodeSpec, PortRange, Role, Task,
 };
+use swarmlet_docker_api::View;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::{node_removal, v1};
 use tonic::Response;
@@ -15,8 +16,8 @@ use tonic::Response;
 use super::change_node::{self, change_node};
 use super::copies::{self, Rest};
 use super::plan;
-use super::tasks::{Listing, filter_tasks};
-use super::{Failures, check_filters, label_matches, now, passes, role};
+use super::tasks::{filter_tasks, print_tasks};
+use super::{Failures, check_filters, label_matches, now, passes, print_templated, role};
 use crate::args::{
     NodeCommand, NodeInspectArgs, NodeLsArgs, NodePsArgs, NodeRmArgs, NodeUpdateArgs,
 };
@@ -120,7 +121,13 @@ async fn inspect(args: &NodeInspectArgs, client: &Client) -> Result<()> {
             Err(error) => failures.note(&error),
         }
     }
-    if args.printed.for_people() {
+    if let Some(template) = args.printed.template() {
+        print_templated(
+            template,
+            found.iter().map(View::of_node).collect(),
+            &inspected(&found)?,
+        )?;
+    } else if args.printed.for_people() {
         let texts: Vec<_> = found
             .iter()
             .map(|(node, status)| pretty_node(node, status, now()))
@@ -183,11 +190,7 @@ async fn ps(args: &NodePsArgs, client: &Client) -> Result<()> {
     }
     let nodes = client.nodes_by_id().await?;
     filter_tasks(&mut tasks, &args.filter, &nodes);
-    Listing {
-        no_trunc: args.no_trunc,
-        style: Style::of(&args.printed),
-    }
-    .print(tasks, &nodes, &client.services().await?)?;
+    print_tasks(tasks, &nodes, &client.services().await?, &args.printed)?;
     failures.result()
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use swarmlet_core::model::Service;
 use swarmlet_core::verdict::Aim;
+use swarmlet_docker_api::View;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::planned_change::Change;
 use swarmlet_proto::v1::update_service_request::Change as Asked;
@@ -12,10 +13,10 @@ use swarmlet_proto::v1::update_service_request::Change as Asked;
 use super::guards::{self, Removal, plan_removals};
 use super::node::warn_of_ports;
 use super::project::name::{self, Prefer};
-use super::tasks::{Listing, filter_tasks};
+use super::tasks::{filter_tasks, print_tasks};
 use super::{
-    Failures, check_filters, create, job_runs, label_matches, logs, now, passes, plan, promote,
-    rebalance, update,
+    Failures, check_filters, create, job_runs, label_matches, logs, now, passes, plan,
+    print_templated, promote, rebalance, update,
 };
 use crate::args::{
     ProjectFlags, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs,
@@ -43,7 +44,7 @@ pub(crate) async fn run(mut command: ServiceCommand, client: &Client) -> Result<
         ServiceCommand::Logs(args) => return logs::service(args, client).await,
         ServiceCommand::Scale(args) => return scale(&args, client).await,
         ServiceCommand::Rebalance(args) => return rebalance::rebalance(&args, client).await,
-        ServiceCommand::Ls(args) => ls(&args, client).await?,
+        ServiceCommand::Ls(args) => ls(&args, None, client).await?,
         ServiceCommand::Ps(args) => ps(&args, client).await?,
         ServiceCommand::Runs(args) => job_runs::runs(&args, client).await?,
         ServiceCommand::Inspect(args) => inspect(&args, client).await?,
@@ -72,9 +73,13 @@ fn names(command: &mut ServiceCommand) -> Option<(Vec<&mut String>, &ProjectFlag
     })
 }
 
-pub(super) async fn ls(args: &ServiceLsArgs, client: &Client) -> Result<()> {
+/// Lists the services of one `stack`, or all.
+pub(super) async fn ls(args: &ServiceLsArgs, stack: Option<&str>, client: &Client) -> Result<()> {
     check_filters(&args.filter, &["id", "name", "label", "mode"])?;
     let mut services = client.services().await?;
+    services.retain(|service| {
+        stack.is_none_or(|stack| swarmlet_compose::is_of(&service.spec.labels, stack))
+    });
     services.retain(|service| {
         passes(&args.filter, |key, value| match key {
             "id" => service.id.as_str().starts_with(value),
@@ -117,14 +122,9 @@ pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
         return failures.result();
     }
     filter_tasks(&mut tasks, &args.filter, &nodes);
-    let style = Style::of(&args.printed);
     let shown: Vec<_> = tasks.iter().filter_map(|task| task.node.clone()).collect();
-    Listing {
-        no_trunc: args.no_trunc,
-        style,
-    }
-    .print(tasks, &nodes, &services)?;
-    if style == Style::Table {
+    print_tasks(tasks, &nodes, &services, &args.printed)?;
+    if Style::of(&args.printed.list) == Style::Table {
         // Nodes without tasks have no row in the table, so their problems are printed
         // separately.
         let mut others: Vec<_> = nodes
@@ -146,8 +146,8 @@ pub(super) async fn ps(args: &ServicePsArgs, client: &Client) -> Result<()> {
 }
 
 async fn inspect(args: &ServiceInspectArgs, client: &Client) -> Result<()> {
-    if args.given && args.printed.for_people() {
-        bail!("--given prints JSON: remove --pretty or --format table");
+    if args.given && (args.printed.for_people() || args.printed.template().is_some()) {
+        bail!("--given prints JSON: remove --pretty or --format");
     }
     let mut found = Vec::new();
     let mut failures = Failures::default();
@@ -157,7 +157,17 @@ async fn inspect(args: &ServiceInspectArgs, client: &Client) -> Result<()> {
             Err(error) => failures.note(&error),
         }
     }
-    if args.printed.for_people() {
+    if let Some(template) = args.printed.template() {
+        let networks = client.networks(None).await?;
+        let views = found
+            .iter()
+            .map(|service| View::of_service(service, &networks));
+        print_templated(
+            template,
+            views.collect::<Result<_, _>>()?,
+            &services_json(&found)?,
+        )?;
+    } else if args.printed.for_people() {
         let texts: Vec<_> = found
             .iter()
             .map(|service| pretty_service(service, now()))

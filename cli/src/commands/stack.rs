@@ -16,8 +16,8 @@ use super::project::files::Input;
 use super::project::name::{self, Prefer};
 use super::{deploy, exec, logs, service};
 use crate::args::{
-    ExecArgs, Filter, ProjectFlags, RunArgs, ServiceLsArgs, ServicePsArgs, StackCommand,
-    StackLsArgs, StackPsArgs, StackServicesArgs,
+    ExecArgs, ProjectFlags, RunArgs, ServiceLsArgs, ServicePsArgs, StackCommand, StackLsArgs,
+    StackPsArgs, StackServicesArgs,
 };
 use crate::client::{Client, ClientError};
 use crate::output::{StackRow, Style, list, print};
@@ -153,23 +153,18 @@ async fn ls(args: &StackLsArgs, client: &Client) -> Result<()> {
 async fn services(args: StackServicesArgs, client: &Client) -> Result<()> {
     let stack = name::given_or_local(args.stack.given())?;
     existing(client, &stack).await?;
-    let of_stack = Filter {
-        key: "label".to_owned(),
-        value: format!("{NAMESPACE_LABEL}={stack}"),
-    };
     let args = ServiceLsArgs {
-        filter: vec![of_stack],
+        filter: args.filter,
         printed: args.printed,
     };
-    service::ls(&args, client).await
+    service::ls(&args, Some(&stack), client).await
 }
 
 async fn ps(args: StackPsArgs, client: &Client) -> Result<()> {
     let services = existing(client, &name::given_or_local(args.stack.given())?).await?;
     let args = ServicePsArgs {
-        filter: Vec::new(),
+        filter: args.filter,
         project: ProjectFlags::default(),
-        no_trunc: args.no_trunc,
         printed: args.printed,
         services: services.iter().map(|one| one.id.to_string()).collect(),
     };

@@ -7,7 +7,7 @@ use swarmlet_core::model::Task;
 use swarmlet_proto::v1;
 
 use super::project::name::{self, Prefer};
-use crate::args::{Format, StatsArgs};
+use crate::args::{OutputFormat, StatsArgs};
 use crate::client::call;
 use crate::output::{ago, list, print, usage};
 use crate::remote::Target;
@@ -58,11 +58,11 @@ pub(crate) async fn run(mut args: StatsArgs, target: &Target) -> Result<()> {
     }
     let used = call(client.usage().read_usage(v1::ReadUsageRequest {})).await?;
     let rows = usage::rows(&tasks, client.nodes_by_id().await?.values(), &used);
-    print(&list(&rows, args.format.into())?)?;
+    print(&list(&rows, (&args.format).into())?)?;
     let history = Duration::from_millis(used.history_ms);
     if rows.is_empty() {
         eprintln!("note: no task is running: see `swarmlet service ls`");
-    } else if history < ALMOST_A_DAY && args.format == Format::Table {
+    } else if history < ALMOST_A_DAY && args.format == OutputFormat::Table {
         eprintln!(
             "note: PEAK covers only {}, because a new leader begins a new history",
             ago(history).to_lowercase()

@@ -6,39 +6,39 @@ use anyhow::Result;
 use swarmlet_core::model::{Node, NodeId, Service, Task, TaskState};
 
 use super::{now, passes};
-use crate::args::Filter;
-use crate::output::{IdLength, Style, list, long_errors, print, tasks_by_slot};
+use crate::args::{Filter, TaskListFlags};
+use crate::output::{IdLength, Style, TaskRow, list, long_errors, print, tasks_by_slot};
 
-/// Options for printing a list of tasks.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Listing {
-    pub(super) no_trunc: bool,
-    pub(super) style: Style,
-}
-
-impl Listing {
-    /// Prints tasks; `services` are the services of the tasks.
-    pub(super) fn print(
-        self,
-        tasks: Vec<Task>,
-        nodes: &BTreeMap<NodeId, Node>,
-        services: &[Service],
-    ) -> Result<()> {
-        let length = if self.no_trunc {
-            IdLength::Full
-        } else {
-            IdLength::Short
-        };
-        let rows = tasks_by_slot(tasks, nodes, services, now(), length);
-        print(&list(&rows, self.style)?)?;
-        match (self.style, length) {
-            // Scripts search this output for whole errors.
-            (Style::Table, IdLength::Full) => print(&long_errors(&rows))?,
-            (Style::Table, IdLength::Short) => eprint!("{}", long_errors(&rows)),
-            (Style::Ids | Style::Json, _) => {}
-        }
-        Ok(())
+/// Prints tasks; `services` are the services of the tasks.
+pub(super) fn print_tasks(
+    tasks: Vec<Task>,
+    nodes: &BTreeMap<NodeId, Node>,
+    services: &[Service],
+    flags: &TaskListFlags,
+) -> Result<()> {
+    let length = if flags.no_trunc {
+        IdLength::Full
+    } else {
+        IdLength::Short
+    };
+    let (mut rows, style) = (
+        tasks_by_slot(tasks, nodes, services, now(), length),
+        Style::of(&flags.list),
+    );
+    rows.iter_mut()
+        .filter(|_| flags.no_resolve)
+        .for_each(|row| row.show_identifiers());
+    if matches!(style, Style::Template(template) if !template.is_table()) {
+        rows.iter_mut().for_each(TaskRow::hide_branch);
     }
+    print(&list(&rows, style)?)?;
+    match (style, length) {
+        // Scripts search this output for whole errors.
+        (Style::Table, IdLength::Full) => print(&long_errors(&rows))?,
+        (Style::Table, IdLength::Short) => eprint!("{}", long_errors(&rows)),
+        (Style::Ids | Style::Json | Style::Template(_), _) => {}
+    }
+    Ok(())
 }
 
 /// Keeps only the tasks that match the filters `id`, `name`, `node` and `desired-state`.

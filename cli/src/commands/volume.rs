@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use swarmlet_core::model::Volume;
+use swarmlet_docker_api::View;
 use swarmlet_proto::v1;
 
 use super::{Failures, check_filters, copies, passes, print_inspected};
 use crate::args::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
 use crate::client::{Client, call};
-use crate::output::{ShownVolume, Style, VolumeUsers, list, print, volume_copies};
+use crate::output::{Row, ShownVolume, Style, VolumeUsers, list, print, volume_copies};
 
 /// Runs a `volume` command.
 ///
@@ -61,7 +62,11 @@ async fn inspect(args: &VolumeInspectArgs, client: &Client) -> Result<()> {
             Err(error) => failures.note(&error),
         }
     }
-    print_inspected(&found, &args.printed)?;
+    let view = |volume: &ShownVolume| View {
+        json: volume.docker_fields().unwrap_or_default(),
+        fields: serde_json::Value::Null,
+    };
+    print_inspected(&found, found.iter().map(view).collect(), &args.printed)?;
     failures.result()
 }
 

@@ -6,20 +6,16 @@ use super::other_command;
 
 /// Docker Swarm's flags that swarmlet does not support. For these the error says so, instead of
 /// suggesting a similar flag.
-const DOCKERS_FLAGS: [&str; 14] = [
+const DOCKERS_FLAGS: [&str; 10] = [
     "autolock",
     "cert-expiry",
     "compose-file",
-    "credential-spec",
     "data-path-addr",
     "data-path-port",
     "default-addr-pool-mask-length",
     "dispatcher-heartbeat",
     "external-ca",
-    "isolation",
     "max-snapshots",
-    "memory-swap",
-    "memory-swappiness",
     "snapshot-interval",
 ];
 
@@ -82,30 +78,13 @@ fn misplaced(error: &clap::Error) -> Option<String> {
 
 /// The message for a feature that only Docker has.
 fn dockers(error: &clap::Error) -> Option<String> {
-    let named = |kind| named(error, kind);
-    match error.kind() {
-        ErrorKind::UnknownArgument => {
-            let flag = named(ContextKind::InvalidArg)?.strip_prefix("--")?;
-            let flag = flag.split('=').next().unwrap_or_default();
-            DOCKERS_FLAGS.contains(&flag).then(|| {
-                format!(
-                    "error: swarmlet does not support --{flag} of Docker Swarm: see \
-                     docs/docker.md"
-                )
-            })
-        }
-        ErrorKind::InvalidValue
-            if named(ContextKind::InvalidArg)?.starts_with("--format")
-                && named(ContextKind::InvalidValue)?.contains("{{") =>
-        {
-            Some(
-                "error: swarmlet does not support templates for --format: use `--format json`, and \
-                 select fields with a tool such as jq"
-                    .to_owned(),
-            )
-        }
-        _ => None,
-    }
+    let flag = named(error, ContextKind::InvalidArg)?
+        .strip_prefix("--")?
+        .split('=')
+        .next()?;
+    (error.kind() == ErrorKind::UnknownArgument && DOCKERS_FLAGS.contains(&flag)).then(|| {
+        format!("error: swarmlet does not support --{flag} of Docker Swarm: see docs/docker.md")
+    })
 }
 
 /// The message for `join` without a token. clap names only the one required flag, but not the
@@ -257,12 +236,8 @@ mod tests {
             assert!(found.ends_with(" (see --help)"), "{found}");
         };
         check(
-            "swarmlet service create --credential-spec=x i",
-            "error: swarmlet does not support --credential-spec of Docker Swarm: see docs/docker.md",
-        );
-        check(
-            "swarmlet service update --isolation x ng",
-            "error: swarmlet does not support --isolation of Docker Swarm",
+            "swarmlet init --autolock",
+            "error: swarmlet does not support --autolock of Docker Swarm: see docs/docker.md",
         );
         check(
             "swarmlet swarm init",
@@ -303,12 +278,8 @@ mod tests {
             "error: unrecognized subcommand 'lst'; some similar subcommands exist: 'ls', 'list' (see",
         );
         check(
-            "swarmlet node ls --format {{.ID}}",
-            "error: swarmlet does not support templates for --format: use `--format json`",
-        );
-        check(
             "swarmlet node ls --format yaml",
-            "error: invalid value 'yaml' for '--format <FORMAT>' [possible values: table, json] (see",
+            "error: invalid value 'yaml' for '--format <FORMAT>': expected table, json, or a Go template",
         );
     }
 

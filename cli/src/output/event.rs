@@ -10,6 +10,8 @@ use serde::Serialize;
 use swarmlet_core::model::Timestamp;
 use swarmlet_proto::v1;
 
+use crate::template::Template;
+
 /// Displayed length of an identifier.
 const SHORT: usize = 12;
 
@@ -68,6 +70,17 @@ pub(crate) fn event_json(event: &v1::Event) -> Result<String, serde_json::Error>
         reason: &event.reason,
     };
     Ok(serde_json::to_string(&object)? + "\n")
+}
+
+/// Formats an event with a template.
+///
+/// # Errors
+/// The template does not fit the event.
+pub(crate) fn event_text(event: &v1::Event, template: &Template) -> anyhow::Result<String> {
+    let json: serde_json::Value = serde_json::from_str(&event_json(event)?)?;
+    // Templates name the fields of Go's struct, which differ from these keys of its JSON.
+    let of_struct = serde_json::json!({"Scope": json["scope"], "Time": json["time"], "TimeNano": json["timeNano"]});
+    template.line(json, &of_struct)
 }
 
 #[derive(Serialize)]

@@ -1,13 +1,15 @@
 //! Secrets and configs: `ls` and `inspect`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::model::{FileId, FileKind, FileSpec, Service, StoredFile, Timestamp, Version};
 
-use super::{Row, ago, natural};
+use super::{Row, ago, natural, with_labels};
 
 /// One line of `secret ls` or `config ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -22,10 +24,15 @@ pub(crate) struct FileRow {
     created: String,
     /// Number of services that use this version.
     services: usize,
+    #[serde(skip)]
+    labels: BTreeMap<String, String>,
 }
 
 impl Row for FileRow {
     const HEADERS: &'static [&'static str] = &["ID", "NAME", "CREATED", "SERVICES"];
+    const OPTIONAL: &'static [&'static str] = &["Replaced"];
+    const TITLES: &'static [(&'static str, &'static str)] =
+        &[("CreatedAt", "CREATED"), ("UpdatedAt", "UPDATED")];
 
     fn cells(&self) -> Vec<String> {
         let replaced = if self.replaced { " (replaced)" } else { "" };
@@ -39,6 +46,11 @@ impl Row for FileRow {
 
     fn id(&self) -> &str {
         &self.id
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        let fields = json!({"ID": self.id, "Name": self.name, "Driver": "", "CreatedAt": self.created, "UpdatedAt": self.created});
+        Some(with_labels(fields, &self.labels))
     }
 }
 
@@ -55,6 +67,7 @@ pub(crate) fn file_rows(
         name: file.spec.name.clone(),
         replaced: file.replaced,
         created: format!("{} ago", ago(now.since(file.created_at))),
+        labels: file.spec.labels.clone(),
         services: services.iter().filter(|one| uses(one, file)).count(),
     };
     files.into_iter().map(row).collect()

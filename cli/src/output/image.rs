@@ -1,6 +1,7 @@
 //! The images that the cluster stores: `image ls`.
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::model::{StoredImage, Timestamp};
 use swarmlet_proto::v1;
 
@@ -54,6 +55,8 @@ impl Row for ImageRow {
         "COPIES",
         "USED BY",
     ];
+    const TITLES: &'static [(&'static str, &'static str)] =
+        &[("ID", "IMAGE ID"), ("CreatedSince", "CREATED")];
 
     fn cells(&self) -> Vec<String> {
         let earlier = if self.current { "" } else { " (earlier)" };
@@ -74,5 +77,16 @@ impl Row for ImageRow {
 
     fn id(&self) -> &str {
         &self.id
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        let (repository, tag) = self
+            .name
+            .rsplit_once(':')
+            .filter(|(_, tag)| !tag.contains('/'))
+            .unwrap_or((&self.name, "latest"));
+        Some(
+            json!({"ID": self.id, "Repository": repository, "Tag": tag, "CreatedSince": self.pushed, "Size": bytes(self.bytes)}),
+        )
     }
 }

@@ -36,9 +36,11 @@ mod volume_copy;
 use std::io::{self, Write};
 
 use serde::Serialize;
+use serde_json::Value;
 use swarmlet_core::model::{ImageReference, printable, printable_lines};
 
-use crate::args::{Format, ListFlags};
+use crate::args::{Format, ListFlags, OutputFormat};
+use crate::template::{self, Template};
 
 pub(crate) use backup_set::BackupRow;
 #[cfg(target_os = "linux")]
@@ -46,7 +48,7 @@ pub(crate) use balancer::kernel_listener;
 pub(crate) use balancer::{balancers, balancers_json, bytes, short_time};
 pub(crate) use certificate::{CertificateRow, certificate_rows, urls};
 pub(crate) use columns::columns;
-pub(crate) use event::{event_json, event_line};
+pub(crate) use event::{event_json, event_line, event_text};
 pub(crate) use file::{InspectedFile, file_rows};
 pub(crate) use image::ImageRow;
 pub(crate) use inspected::{nodes_json, services_json};
@@ -61,7 +63,7 @@ pub(crate) use route::route_rows;
 pub(crate) use service::{autoscaling, pretty_service, service_list, service_rows};
 pub(crate) use stack::{DeploymentRow, StackRow};
 pub(crate) use swarmlet_core::moment::ago;
-pub(crate) use task::{IdLength, long_errors, tasks_by_slot};
+pub(crate) use task::{IdLength, TaskRow, long_errors, tasks_by_slot};
 pub(crate) use volume::{ShownVolume, VolumeUsers};
 pub(crate) use volume_copy::volume_copies;
 
@@ -77,6 +79,10 @@ pub(crate) fn counted(count: usize, word: &str) -> String {
 pub(crate) trait Row: Serialize {
     /// The columns' names.
     const HEADERS: &'static [&'static str];
+    /// The fields of its JSON that some rows lack. They are empty in a template.
+    const OPTIONAL: &'static [&'static str] = &[];
+    /// The fields whose columns in a template's table are not named after them.
+    const TITLES: &'static [(&'static str, &'static str)] = &[];
     /// The values of the line, one for each column.
     fn cells(&self) -> Vec<String>;
     /// Printable lines that belong to the row, and stand below the table.
@@ -85,30 +91,45 @@ pub(crate) trait Row: Serialize {
     }
     /// The value that `-q` prints.
     fn id(&self) -> &str;
+    /// The fields that Docker's command gives a template, if it has this list.
+    fn docker_fields(&self) -> Option<Value> {
+        None
+    }
 }
 
 /// Format of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Style {
+pub(crate) enum Style<'a> {
     /// Identifiers only.
     Ids,
     /// A table with columns.
     Table,
     /// One JSON object for each line.
     Json,
+    Template(&'a Template),
 }
 
-impl Style {
-    /// The style that the flags ask for.
-    pub(crate) fn of(flags: &ListFlags) -> Self {
-        match flags.quiet {
-            true => Self::Ids,
-            false => flags.format.into(),
+impl<'a> Style<'a> {
+    /// The style that the flags ask for. As in Docker, a template wins over `--quiet`.
+    pub(crate) fn of(flags: &'a ListFlags) -> Self {
+        match Self::from(&flags.format) {
+            Self::Table | Self::Json if flags.quiet => Self::Ids,
+            style => style,
         }
     }
 }
 
-impl From<Format> for Style {
+impl<'a> From<&'a OutputFormat> for Style<'a> {
+    fn from(format: &'a OutputFormat) -> Self {
+        match format {
+            OutputFormat::Table => Self::Table,
+            OutputFormat::Json => Self::Json,
+            OutputFormat::Template(template) => Self::Template(template),
+        }
+    }
+}
+
+impl From<Format> for Style<'_> {
     fn from(format: Format) -> Self {
         match format {
             Format::Table => Self::Table,
@@ -118,7 +139,7 @@ impl From<Format> for Style {
 }
 
 /// Formats a list.
-pub(crate) fn list<R: Row>(rows: &[R], style: Style) -> Result<String, serde_json::Error> {
+pub(crate) fn list<R: Row>(rows: &[R], style: Style<'_>) -> anyhow::Result<String> {
     match style {
         Style::Ids => Ok(rows.iter().map(|row| line(row.id())).collect()),
         Style::Table => {
@@ -128,9 +149,38 @@ pub(crate) fn list<R: Row>(rows: &[R], style: Style) -> Result<String, serde_jso
         }
         Style::Json => rows
             .iter()
-            .map(|row| serde_json::to_string(row).map(|line| line + "\n"))
+            .map(|row| Ok(serde_json::to_string(row)? + "\n"))
             .collect(),
+        Style::Template(template) => {
+            let fields = |row: &R| {
+                let own = serde_json::to_value(row)?;
+                let mut fields = row.docker_fields().unwrap_or_else(|| own.clone());
+                template.add(&mut fields, &own);
+                template.add(
+                    &mut fields,
+                    &R::OPTIONAL.iter().map(|name| (*name, "")).collect(),
+                );
+                Ok(fields)
+            };
+            let header = |field: &str| {
+                let title = R::TITLES.iter().find(|(name, _)| *name == field);
+                title.map_or_else(|| template::header(field), |(_, title)| (*title).to_owned())
+            };
+            template.rows(
+                rows.iter().map(fields).collect::<anyhow::Result<_>>()?,
+                header,
+            )
+        }
     }
+}
+
+/// Adds `Labels` and `Label` to Docker's fields of a row.
+fn with_labels(mut fields: Value, labels: &std::collections::BTreeMap<String, String>) -> Value {
+    fields["Labels"] = Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}")))
+        .join(",")
+        .into();
+    fields[template::LABELS] = serde_json::json!(labels);
+    fields
 }
 
 /// Exactly one line, with its newline.

@@ -5,9 +5,10 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use serde::Serialize;
-use swarmlet_core::model::{Forward, Network, Node, NodeId, Service, Task};
+use serde_json::{Value, json};
+use swarmlet_core::model::{Forward, Network, Node, NodeId, Service, Task, Timestamp};
 
-use super::{Row, columns, natural};
+use super::{Row, columns, natural, with_labels};
 
 /// One line of `network ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -21,15 +22,30 @@ pub(crate) struct NetworkRow {
     /// Number of services in the network.
     services: usize,
     forward: Forward,
+    #[serde(skip)]
+    short_id: String,
+    #[serde(skip)]
+    created_at: Timestamp,
+    #[serde(skip)]
+    labels: BTreeMap<String, String>,
+}
+
+impl NetworkRow {
+    /// For `--no-trunc`.
+    pub(crate) fn show_whole_id(&mut self) {
+        self.short_id.clone_from(&self.id);
+    }
 }
 
 impl Row for NetworkRow {
     const HEADERS: &'static [&'static str] =
         &["ID", "NAME", "SUBNET", "INTERNAL", "SERVICES", "FORWARD"];
+    const TITLES: &'static [(&'static str, &'static str)] =
+        &[("ID", "NETWORK ID"), ("IPv4", "IPV4"), ("IPv6", "IPV6")];
 
     fn cells(&self) -> Vec<String> {
         vec![
-            self.id.get(..12).unwrap_or(&self.id).to_owned(),
+            self.short_id.clone(),
             self.name.clone(),
             self.subnet.clone(),
             self.internal.to_string(),
@@ -40,6 +56,14 @@ impl Row for NetworkRow {
 
     fn id(&self) -> &str {
         &self.id
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        let fields = json!({
+            "ID": self.short_id, "Name": self.name, "Driver": "overlay", "Scope": "swarm", "IPv4": "true", "IPv6": "false",
+            "Internal": self.internal.to_string(), "CreatedAt": self.created_at,
+        });
+        Some(with_labels(fields, &self.labels))
     }
 }
 
@@ -54,6 +78,9 @@ pub(crate) fn network_rows(networks: &[Network], services: &[Service]) -> Vec<Ne
             internal: network.spec.internal,
             services: services.iter().filter(|one| is_in(one, network)).count(),
             forward: network.spec.forward,
+            short_id: format!("{:.12}", network.id.as_str()),
+            created_at: network.created_at,
+            labels: network.spec.labels.clone(),
         })
         .collect();
     rows.sort_by(|a, b| natural(&a.name, &b.name));

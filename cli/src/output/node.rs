@@ -1,6 +1,7 @@
 //! Nodes: `node ls` and `node inspect --pretty`.
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::model::{Node, NodeId, RuntimeKind, Timestamp};
 
 use super::{Row, ago, natural, title};
@@ -34,6 +35,8 @@ impl Row for NodeRow {
         "MANAGER STATUS",
         "ENGINE VERSION",
     ];
+    const OPTIONAL: &'static [&'static str] = &["Notice"];
+    const TITLES: &'static [(&'static str, &'static str)] = &[("Self", "")];
 
     fn cells(&self) -> Vec<String> {
         let mark = if self.is_self { " *" } else { "" };
@@ -49,6 +52,14 @@ impl Row for NodeRow {
 
     fn id(&self) -> &str {
         &self.id
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        Some(json!({
+            "ID": self.id, "Self": self.is_self, "Hostname": self.hostname, "Status": self.status,
+            "Availability": self.availability, "ManagerStatus": self.manager_status, "EngineVersion": self.engine_version,
+            "TLSStatus": "Ready",
+        }))
     }
 }
 

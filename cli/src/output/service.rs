@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::condition::{self, Word, at_once};
 use swarmlet_core::model::{
     Check, ContainerSpec, FileKind, Node, Placement, PortMode, PortSpec, PublishedRange,
@@ -62,6 +63,8 @@ impl Row for ServiceRow {
     // Scripts read the first columns by their position.
     const HEADERS: &'static [&'static str] =
         &["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS", "STATE"];
+    const OPTIONAL: &'static [&'static str] =
+        &["Reason", "Detail", "Advice", "LastResult", "NextRun"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -78,10 +81,17 @@ impl Row for ServiceRow {
     fn id(&self) -> &str {
         &self.id
     }
+
+    fn docker_fields(&self) -> Option<Value> {
+        Some(json!({
+            "ID": self.id.get(..12).unwrap_or(&self.id), "Name": self.name, "Mode": self.mode, "Replicas": self.replicas,
+            "Image": without_digest(&self.image), "Ports": self.ranges,
+        }))
+    }
 }
 
 /// Formats `service ls`. The table has two more columns if it lists a job with triggers.
-pub(crate) fn service_list(rows: &[ServiceRow], style: Style) -> Result<String, serde_json::Error> {
+pub(crate) fn service_list(rows: &[ServiceRow], style: Style<'_>) -> anyhow::Result<String> {
     if style != Style::Table || rows.iter().all(|row| row.runs.is_none()) {
         return list(rows, style);
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::model::{Applied, Deployment, Timestamp, cut};
 
 use super::{Row, ago, line};
@@ -50,6 +51,12 @@ impl Row for StackRow {
 
     fn id(&self) -> &str {
         &self.name
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        Some(
+            json!({"Name": self.name, "Services": self.services.to_string(), "Orchestrator": "Swarm"}),
+        )
     }
 }
 

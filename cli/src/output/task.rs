@@ -7,6 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_json::Value;
 use swarmlet_core::model::{
     ContainerSpec, Node, NodeId, PortMode, PortSpec, Service, Task, TaskState, Timestamp,
 };
@@ -41,6 +42,9 @@ pub(crate) struct TaskRow {
     /// `new` or `old`, while a canary or a blue-green update compares the two.
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<&'static str>,
+    /// `name` and `node` with identifiers.
+    #[serde(skip)]
+    unresolved: [String; 2],
     /// The image for a narrow table.
     #[serde(skip)]
     short_image: String,
@@ -74,6 +78,7 @@ impl Row for TaskRow {
         "ERROR",
         "PORTS",
     ];
+    const OPTIONAL: &'static [&'static str] = &["Release"];
 
     fn cells(&self) -> Vec<String> {
         let short = self.length != Some(IdLength::Full);
@@ -110,9 +115,42 @@ impl Row for TaskRow {
     fn id(&self) -> &str {
         &self.id
     }
+
+    fn docker_fields(&self) -> Option<Value> {
+        let plain = Self {
+            release: None,
+            ..self.clone()
+        };
+        let names = [
+            "ID",
+            "Name",
+            "Image",
+            "Node",
+            "DesiredState",
+            "CurrentState",
+            "Error",
+            "Ports",
+        ];
+        let mut fields: Value = names.into_iter().zip(plain.cells()).collect();
+        // Only the standard table is followed by the whole errors.
+        if self.length == Some(IdLength::Full) && !self.error.is_empty() {
+            fields["Error"] = format!("\"{}\"", self.error).into();
+        }
+        Some(fields)
+    }
 }
 
 impl TaskRow {
+    /// For `--no-resolve`.
+    pub(crate) fn show_identifiers(&mut self) {
+        [self.name, self.node] = self.unresolved.clone();
+    }
+
+    /// Removes the branch before the name of an earlier task. Only a table has it.
+    pub(crate) fn hide_branch(&mut self) {
+        self.history = false;
+    }
+
     /// The beginning of the error, if the whole does not fit its column.
     fn cut_error(&self) -> Option<String> {
         let width = match self.length {
@@ -226,6 +264,13 @@ fn row(
     TaskRow {
         id: task.id.to_string(),
         name: task.name(),
+        unresolved: [
+            format!("{}.{}", task.service, task.place()),
+            task.node
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        ],
         image: task
             .spec
             .container()

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::model::{Node, Resources, Task};
 use swarmlet_proto::v1;
 
@@ -88,6 +89,14 @@ impl Row for UsageRow {
     const HEADERS: &'static [&'static str] = &[
         "TASK", "NODE", "CPU", "RESERVED", "LIMIT", "MEMORY", "PEAK", "RESERVED", "LIMIT",
     ];
+    const TITLES: &'static [(&'static str, &'static str)] = &[
+        ("CPUPerc", "CPU %"),
+        ("MemUsage", "MEM USAGE / LIMIT"),
+        ("MemPerc", "MEM %"),
+        ("NetIO", "NET I/O"),
+        ("BlockIO", "BLOCK I/O"),
+        ("PIDs", "PIDS"),
+    ];
 
     fn cells(&self) -> Vec<String> {
         let set = |value: u64, unit| or_dash(Some(value).filter(|it| *it > 0), unit);
@@ -106,5 +115,21 @@ impl Row for UsageRow {
 
     fn id(&self) -> &str {
         &self.id
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        // Docker prints two dashes for a value that it has not measured.
+        let percent = |part: Option<u64>, whole: u64| {
+            part.filter(|_| whole > 0).map_or("--".to_owned(), |part| {
+                format!("{:.2}%", part as f64 * 100.0 / whole as f64)
+            })
+        };
+        let limit = self.limits.memory_bytes;
+        let usage = [self.memory_bytes, Some(limit).filter(|bytes| *bytes > 0)]
+            .map(|bytes| bytes.map_or("--".to_owned(), memory));
+        Some(json!({
+            "ID": self.id, "Name": self.name, "Container": self.name, "CPUPerc": percent(self.nano_cpus, 1_000_000_000),
+            "MemUsage": usage.join(" / "), "MemPerc": percent(self.memory_bytes, limit), "NetIO": "--", "BlockIO": "--", "PIDs": "--",
+        }))
     }
 }

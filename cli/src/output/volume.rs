@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde_json::{Value, json};
 use swarmlet_core::model::{
     Availability, Node, NodeId, NodeState, OperationKind, Service, Task, Timestamp, Volume,
 };
@@ -125,6 +126,8 @@ impl Row for ShownVolume {
         "OTHER COPIES",
         "LAST BACKUP",
     ];
+    const OPTIONAL: &'static [&'static str] = &["LastBackup"];
+    const TITLES: &'static [(&'static str, &'static str)] = &[("Name", "VOLUME NAME")];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -139,6 +142,10 @@ impl Row for ShownVolume {
 
     fn id(&self) -> &str {
         self.name()
+    }
+
+    fn docker_fields(&self) -> Option<Value> {
+        Some(json!({"Name": self.name(), "Driver": "local", "Scope": "local"}))
     }
 }
 

@@ -49,8 +49,19 @@ const ALLOWED: [(&str, &[&str]); 19] = [
     (
         "cli",
         &[
-            "core", "archive", "proto", "agent", "lb", "network", "daemon", "compose", "registry",
-            "aws", "aws-fake", "builder",
+            "core",
+            "archive",
+            "proto",
+            "agent",
+            "lb",
+            "network",
+            "daemon",
+            "compose",
+            "registry",
+            "aws",
+            "aws-fake",
+            "builder",
+            "docker-api",
         ],
     ),
 ];

@@ -134,7 +134,7 @@ async fn register(
     Ok(registered.reference)
 }
 
-async fn ls(style: Style, client: &Client) -> Result<()> {
+async fn ls(style: Style<'_>, client: &Client) -> Result<()> {
     let answer = call(client.images().list_images(v1::ListImagesRequest {})).await?;
     let mut rows = Vec::new();
     for mut listed in answer.images {
