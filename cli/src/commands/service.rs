@@ -16,7 +16,7 @@ use super::project::name::{self, Prefer};
 use super::tasks::{filter_tasks, print_tasks};
 use super::{
     Failures, check_filters, create, job_runs, label_matches, logs, now, passes, plan,
-    print_templated, promote, rebalance, update,
+    print_templated, promote, rebalance, update, warn,
 };
 use crate::args::{
     ProjectFlags, ScaleArgs, ServiceCommand, ServiceInspectArgs, ServiceLsArgs, ServicePsArgs,
@@ -198,6 +198,12 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
     for (name, replicas) in &args.services {
         match call(client.control().update_service(request(name, *replicas))).await {
             Ok(answer) => {
+                warn(&Vec::from_iter(
+                    answer
+                        .warnings
+                        .into_iter()
+                        .filter(|text| text.starts_with("note: all replicas")),
+                ));
                 print(&format!("{name} scaled to {replicas}\n"))?;
                 scaled.push(Awaited::new(&answer.id, Aim::Tasks)?);
             }

@@ -29,6 +29,26 @@ pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
+/// Notes that all replicas run on the node of a local volume, unless they did so `before`.
+#[must_use]
+pub fn one_host(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
+    let tie = |spec: &ServiceSpec| {
+        let has_replicas = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
+            || spec.autoscale.is_some();
+        spec.shared_volumes(None)
+            .into_iter()
+            .next()
+            .filter(|_| has_replicas)
+    };
+    let volume = tie(spec).filter(|_| before.and_then(tie).is_none())?;
+    Some(format!(
+        "note: all replicas of service {} share the local volume {}, so they run on one host and fail with it. To spread \
+         them, use shared storage such as NFS, or end the volume's name with {PER_SLOT}",
+        spec.name,
+        printable(&volume)
+    ))
+}
+
 /// The setting that starts a new task before the old one has stopped, as the user has written it.
 fn overlap(spec: &ServiceSpec, config: &UpdateConfig, kind: &str) -> Option<String> {
     let is_in_stack = spec.labels.contains_key(NAMESPACE_LABEL);
@@ -133,6 +153,27 @@ mod tests {
         spec.update.order = Some(UpdateOrder::StartFirst);
         edit(&mut spec);
         two_writers(&spec)
+    }
+
+    #[test]
+    fn replicas_that_begin_to_share_a_local_volume_get_a_note() {
+        let with = |replicas, name| {
+            let mut spec = spec("web", replicas);
+            spec.task.containers[0].mounts = vec![volume(name)];
+            spec
+        };
+        let note = one_host(&with(3, "uploads"), None).unwrap();
+        assert!(note.starts_with("note: all replicas of service web share the local volume uploads, so they run on one host"));
+        assert_eq!(
+            one_host(&with(2, "uploads"), Some(&with(1, "uploads"))),
+            Some(note)
+        );
+        assert_eq!(
+            one_host(&with(3, "uploads"), Some(&with(2, "uploads"))),
+            None
+        );
+        assert_eq!(one_host(&with(1, "uploads"), None), None);
+        assert_eq!(one_host(&with(3, "uploads-{{.Task.Slot}}"), None), None);
     }
 
     #[test]

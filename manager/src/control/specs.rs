@@ -104,6 +104,8 @@ pub(super) fn keep_data(
 /// What a user should know about any new or changed service.
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::from_iter(data_warnings::two_writers(spec));
+    let before = state.service_named(&spec.name).map(|service| &service.spec);
+    warnings.extend(data_warnings::one_host(spec, before));
     warnings.extend(release::unseen_statuses(state, spec));
     warnings.extend(secret_variables::warnings(spec));
     warnings.extend(hosts::warning(state, spec));
