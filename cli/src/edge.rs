@@ -4,6 +4,7 @@
 //! Exit codes: 0 for success, 1 for an error, 2 for an invalid command line. A dry run uses 0 if
 //! nothing would change, 1 if something would change, and 255 for an error.
 
+mod docker_flags;
 mod other_command;
 mod usage_error;
 
@@ -22,6 +23,7 @@ use crate::progress::Failed;
 use crate::remote::{SocketFrom, Target};
 use crate::runtime::one_thread;
 use crate::{commands, output, top, waiting};
+use docker_flags::with_docker_flags;
 
 /// Exit code of a failed dry run, which cannot tell whether anything would change.
 const FAILED_DRY_RUN: u8 = 255;
@@ -37,6 +39,10 @@ pub(crate) fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     };
+    cli.global
+        .notes
+        .iter()
+        .for_each(|note| eprintln!("note: {note}"));
     // `top` owns the screen.
     if cli.global.is_quiet || matches!(cli.command, Command::Top(_)) {
         waiting::be_quiet();
@@ -74,7 +80,7 @@ pub(crate) fn parse(
     line: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
     let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
-    let command = with_negative_numbers(with_examples(Cli::command()));
+    let command = with_negative_numbers(with_docker_flags(with_examples(Cli::command())));
     let matches = match command.clone().try_get_matches_from(&line) {
         // Switches accept values only in this second attempt. Otherwise help and error messages
         // would show every switch with a value.
@@ -84,6 +90,7 @@ pub(crate) fn parse(
         matches => matches?,
     };
     let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.global.notes = docker_flags::notes(&matches)?;
     let mut levels = std::iter::successors(Some(&matches), |level| Some(level.subcommand()?.1));
     cli.global.is_quiet = levels.any(|level| matches!(level.try_get_one("quiet"), Ok(Some(&true))));
     cli.global.socket_from = match matches.value_source("socket") {

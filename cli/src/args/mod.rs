@@ -158,6 +158,9 @@ pub(crate) struct Global {
     /// Not an argument: whether the command has `--quiet`.
     #[arg(skip)]
     pub(crate) is_quiet: bool,
+    /// Not an argument: the notes about flags of Docker that have no effect.
+    #[arg(skip)]
+    pub(crate) notes: Vec<String>,
 }
 
 impl Global {
