@@ -87,8 +87,8 @@ pub(crate) use service::{
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{
-    ComposeFlags, ProjectFlags, StackCommand, StackDeployArgs, StackHistoryArgs, StackLsArgs,
-    StackPsArgs, StackRmArgs, StackRollbackArgs, StackServicesArgs, UnguardedFlag,
+    ComposeFlags, ProjectFlags, ResolveImage, StackCommand, StackDeployArgs, StackHistoryArgs,
+    StackLsArgs, StackPsArgs, StackRmArgs, StackRollbackArgs, StackServicesArgs, UnguardedFlag,
 };
 pub(crate) use stats::StatsArgs;
 pub(crate) use top::{TopArgs, UiArgs};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::{
     BuildFlags, DryRunFlags, ExecArgs, Filter, ImageFlags, ListFlags, StackLogsArgs, WaitFlags,
@@ -131,12 +131,33 @@ pub(crate) struct StackDeployArgs {
     pub(crate) rollback_on_failure: bool,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) images: ImageFlags,
+    /// When to ask the registry for the digest of a tag
+    #[arg(
+        long,
+        value_enum,
+        value_name = "WHEN",
+        default_value = "always",
+        conflicts_with = "no_resolve_image",
+        help_heading = "Images"
+    )]
+    pub(crate) resolve_image: ResolveImage,
     #[command(flatten, next_help_heading = "Images")]
     pub(crate) builds: BuildFlags,
     #[command(flatten, next_help_heading = "Dry run")]
     pub(crate) plan: DryRunFlags,
     #[command(flatten, next_help_heading = "Waiting")]
     pub(crate) wait: WaitFlags,
+}
+
+/// The values of `--resolve-image`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ResolveImage {
+    /// A tag that has moved updates its services
+    Always,
+    /// Only for an image whose name has changed; the others keep their digests
+    Changed,
+    /// Images whose names have not changed keep their digests
+    Never,
 }
 
 /// `stack ls`.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use swarmlet_compose::Stack;
-use swarmlet_core::model::{RegistryAuth, ServiceSpec};
+use swarmlet_core::model::{ContainerSpec, ImageReference, Platform, RegistryAuth, ServiceSpec};
 use swarmlet_proto::v1;
 
 use crate::args::ImageFlags;
@@ -88,6 +88,61 @@ pub(super) fn apply(
         }
     }
     Some(all)
+}
+
+/// Gives each image whose name has not changed the digest that it has in the `old` service.
+pub(super) fn keep_digests(
+    old: &ServiceSpec,
+    built: &BTreeSet<String>,
+    spec: &ServiceSpec,
+    query: &mut Option<v1::ImageQuery>,
+) {
+    for container in spec
+        .task
+        .containers
+        .iter()
+        .filter(|container| !built.contains(&container.image))
+    {
+        let wanted = container.image.parse::<ImageReference>().ok();
+        let Some(wanted) = wanted
+            .filter(|wanted| !wanted.has_digest())
+            .map(ImageReference::tagged)
+        else {
+            continue;
+        };
+        let is_same = |image: &str| {
+            image
+                .parse::<ImageReference>()
+                .is_ok_and(|image| image.unpinned() == wanted)
+        };
+        let Some(kept) = old
+            .task
+            .containers
+            .iter()
+            .find(|old| old.image.contains('@') && is_same(&old.image))
+        else {
+            continue;
+        };
+        let platforms = old.task.placement.platforms.iter().cloned();
+        let answer = v1::ImageAnswer {
+            name: container.image.clone(),
+            image: kept.image.clone(),
+            platforms: platforms
+                .map(|Platform { os, arch }| v1::Platform { os, arch })
+                .collect(),
+            ..v1::ImageAnswer::default()
+        };
+        // An empty answer keeps the leader from asking about the other images.
+        let unasked = |container: &ContainerSpec| v1::ImageAnswer {
+            name: container.image.clone(),
+            ..v1::ImageAnswer::default()
+        };
+        let query = query.get_or_insert_with(|| v1::ImageQuery {
+            answers: spec.task.containers.iter().map(unasked).collect(),
+            ..v1::ImageQuery::default()
+        });
+        query.answers.insert(0, answer);
+    }
 }
 
 async fn one(name: String, flags: &ImageFlags, client: &Client) -> Result<(String, Image)> {
