@@ -83,7 +83,7 @@ pub(crate) use run::RunArgs;
 pub(crate) use selftest::SelftestArgs;
 pub(crate) use service::{
     CreateArgs, PromoteArgs, RebalanceArgs, ScaleArgs, ServiceCommand, ServiceInspectArgs,
-    ServiceLsArgs, ServicePsArgs, ServiceRmArgs, ServiceRunsArgs,
+    ServiceLsArgs, ServicePsArgs, ServiceRestartArgs, ServiceRmArgs, ServiceRunsArgs,
 };
 pub(crate) use settings::{ImageFlags, ServiceFlags};
 pub(crate) use stack::{
@@ -297,6 +297,7 @@ impl Command {
             Self::Service(ServiceCommand::Rollback(args)) => &args.plan,
             Self::Service(ServiceCommand::Scale(args)) => &args.plan,
             Self::Service(ServiceCommand::Rebalance(args)) => &args.plan,
+            Self::Service(ServiceCommand::Restart(args)) => &args.plan,
             Self::Node(NodeCommand::Update(args)) => &args.plan,
             _ => return false,
         };

@@ -39,6 +39,10 @@ pub(crate) enum ServiceCommand {
     /// Settings without a flag stay unchanged; the defaults below apply only to new services. A
     /// change that affects the tasks replaces them, as configured by the --update-* flags.
     Update(Box<ServiceUpdateArgs>),
+    /// Replace the tasks of services, as `service update --force` does
+    ///
+    /// The services take turns, and each follows its update settings. Steps in `pre_start` and jobs run again.
+    Restart(ServiceRestartArgs),
     /// Let a canary go on, or switch a blue-green update to the new version
     Promote(PromoteArgs),
     /// Roll back a service to the last version whose deployment completed
@@ -205,6 +209,20 @@ pub(crate) struct RebalanceArgs {
     pub(crate) wait: WaitFlags,
     /// Id, beginning of an id, or name [default: all services]
     #[arg(value_name = "SERVICE")]
+    pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectFlags,
+}
+
+/// `service restart`.
+#[derive(Debug, Args)]
+pub(crate) struct ServiceRestartArgs {
+    #[command(flatten)]
+    pub(crate) plan: DryRunFlags,
+    #[command(flatten)]
+    pub(crate) wait: WaitFlags,
+    /// Id, id prefix or name
+    #[arg(required = true, value_name = "SERVICE")]
     pub(crate) services: Vec<String>,
     #[command(flatten)]
     pub(crate) project: ProjectFlags,

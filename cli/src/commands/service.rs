@@ -39,6 +39,7 @@ pub(crate) async fn run(mut command: ServiceCommand, client: &Client) -> Result<
     match command {
         ServiceCommand::Create(args) => return create::create(&args, client).await,
         ServiceCommand::Update(args) => return update::update(&args, client).await,
+        ServiceCommand::Restart(args) => return update::restart(&args, client).await,
         ServiceCommand::Promote(args) => return promote::promote(&args, client).await,
         ServiceCommand::Rollback(args) => return update::rollback(&args, client).await,
         ServiceCommand::Logs(args) => return logs::service(args, client).await,
@@ -67,6 +68,7 @@ fn names(command: &mut ServiceCommand) -> Option<(Vec<&mut String>, &ProjectFlag
             &args.project,
         ),
         ServiceCommand::Rebalance(args) => (args.services.iter_mut().collect(), &args.project),
+        ServiceCommand::Restart(args) => (args.services.iter_mut().collect(), &args.project),
         ServiceCommand::Ps(args) => (args.services.iter_mut().collect(), &args.project),
         ServiceCommand::Inspect(args) => (args.services.iter_mut().collect(), &args.project),
         ServiceCommand::Rm(args) => (args.services.iter_mut().collect(), &args.project),

@@ -1,4 +1,4 @@
-//! `service update` and `service rollback`.
+//! `service update`, `service restart` and `service rollback`.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ use swarmlet_proto::v1::update_service_request::Change as Asked;
 
 use super::project::name::{self, Prefer};
 use super::{certificate, guards, image_definitions, job_runs, plan, registry_auth, warn};
-use crate::args::{ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
+use crate::args::{ServiceRestartArgs, ServiceRollbackArgs, ServiceUpdateArgs, WaitFlags};
 use crate::client::{Client, call};
 use crate::output::print;
 use crate::progress::{self, Awaited};
@@ -67,6 +67,44 @@ pub(super) async fn update(args: &ServiceUpdateArgs, client: &Client) -> Result<
         true => plan::show(planned, &args.flags.plan, client).await,
         false => Ok(ExitCode::SUCCESS),
     }
+}
+
+/// Replaces the tasks of one service after the other, until an update fails.
+///
+/// # Errors
+/// As [`update`].
+pub(super) async fn restart(args: &ServiceRestartArgs, client: &Client) -> Result<ExitCode> {
+    let edit = ServiceEdit {
+        force: true,
+        ..ServiceEdit::default()
+    };
+    let mut requests = Vec::new();
+    for name in &args.services {
+        // A misspelt name must not leave the restart half done.
+        client.service(name).await?;
+        requests.push(v1::UpdateServiceRequest {
+            id: name.clone(),
+            change: Some(Asked::Edit((&edit).into())),
+            ..v1::UpdateServiceRequest::default()
+        });
+    }
+    if args.plan.dry_run {
+        return plan::show(
+            requests.into_iter().map(Change::UpdateService).collect(),
+            &args.plan,
+            client,
+        )
+        .await;
+    }
+    for (index, request) in requests.into_iter().enumerate() {
+        let later = args.services[index + 1..].join(", ");
+        let outcome = send(request, &edit, &args.wait, client).await?;
+        ensure!(
+            outcome == Outcome::Done || later.is_empty(),
+            "interrupted: {later} did not restart"
+        );
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn request(

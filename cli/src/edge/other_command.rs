@@ -10,9 +10,9 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
         "use `swarmlet service scale SERVICE=N`, with 0 to stop all tasks",
     ),
     (
-        "",
+        "stack",
         &["restart"],
-        "use `swarmlet service update --force SERVICE`",
+        "use `swarmlet service restart SERVICE...`",
     ),
     ("", &["status"], "use `swarmlet info`"),
     ("", &["version"], "use `swarmlet --version`"),

@@ -126,7 +126,7 @@ fn every_command_line_of_the_documents_parses() {
 #[test]
 fn wrong_command_lines_are_found() {
     let page = r#"
-Run `swarmlet service update`, `swarmlet lb --config` or `swarmlet service restart`.
+Run `swarmlet service update`, `swarmlet lb --config` or `swarmlet service reboot`.
 
 ```console
 host1$ sudo swarmlet service create --name 'a b' \
@@ -144,7 +144,7 @@ $ for n in 1 2; do
         .map(|(_, words)| words[1..].join("|"))
         .collect();
     let expected = [
-        "service|restart",
+        "service|reboot",
         "service|create|--name|a b|--replica|3|nginx",
         "service|rm",
         "service|scale|web=x",
