@@ -6,7 +6,9 @@ use swarmlet_docker_api::View;
 use swarmlet_proto::v1;
 
 use super::{Failures, check_filters, copies, passes, print_inspected};
-use crate::args::{VolumeCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs};
+use crate::args::{
+    VolumeCommand, VolumeDataCommand, VolumeInspectArgs, VolumeLsArgs, VolumeRmArgs,
+};
 use crate::client::{Client, call};
 use crate::output::{Row, ShownVolume, Style, VolumeUsers, list, print, volume_copies};
 
@@ -14,7 +16,8 @@ use crate::output::{Row, ShownVolume, Style, VolumeUsers, list, print, volume_co
 ///
 /// # Errors
 /// An error for the user.
-pub(crate) async fn run(command: VolumeCommand, client: &Client) -> Result<()> {
+pub(crate) async fn run(mut command: VolumeCommand, client: &Client) -> Result<()> {
+    super::project::volumes::complete(names(&mut command), client).await?;
     match command {
         VolumeCommand::Ls(args) => ls(&args, client).await,
         VolumeCommand::Inspect(args) => inspect(&args, client).await,
@@ -24,6 +27,20 @@ pub(crate) async fn run(command: VolumeCommand, client: &Client) -> Result<()> {
         }
         VolumeCommand::Rm(args) => rm(&args, client).await,
         VolumeCommand::Data(command) => super::volume_data::run(command, client).await,
+    }
+}
+
+/// The volumes that a command names.
+fn names(command: &mut VolumeCommand) -> Vec<&mut String> {
+    match command {
+        VolumeCommand::Ls(_) => Vec::new(),
+        VolumeCommand::Inspect(args) => args.volumes.iter_mut().collect(),
+        VolumeCommand::Rm(args) => args.volumes.iter_mut().collect(),
+        VolumeCommand::Use(args) => vec![&mut args.volume],
+        VolumeCommand::Data(VolumeDataCommand::Backup(args)) => vec![&mut args.volume],
+        VolumeCommand::Data(VolumeDataCommand::Restore(args)) => vec![&mut args.saved.volume],
+        VolumeCommand::Data(VolumeDataCommand::Verify(args)) => vec![&mut args.saved.volume],
+        VolumeCommand::Data(VolumeDataCommand::Move(args)) => vec![&mut args.volume],
     }
 }
 

@@ -79,7 +79,9 @@ pub use large_paths::LargePath;
 pub use message::{Errors, Message, Position};
 pub use paths::{Access, Found};
 pub use ports::ranges as port_ranges;
-pub use project::{Service, Stack, check, name, profile_of, service_name, stack, stack_in};
+pub use project::{
+    Service, Stack, check, name, profile_of, service_name, stack, stack_in, volume_of,
+};
 pub use sources::{ReadFile, Source};
 pub use swarmlet_core::model::{NAMESPACE_LABEL, is_of};
 pub use values::{

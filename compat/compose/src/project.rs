@@ -232,6 +232,32 @@ pub fn service_name(stack: &str, service: &str) -> String {
 /// The first profile of a service or a job. `None` also if the files cannot be merged.
 #[must_use]
 pub fn profile_of(service: &str, source: &Source, read: &ReadFile<'_>) -> Option<String> {
+    look_up(source, read, |document| {
+        let mut sections = ["services", "jobs"].into_iter();
+        let item = sections.find_map(|section| document.entry(section)?.entry(service))?;
+        item.entry("profiles")?.texts().into_iter().next()
+    })
+}
+
+/// The name in the cluster of the volume that the files of a stack define with this key.
+#[must_use]
+pub fn volume_of(key: &str, stack: &str, source: &Source, read: &ReadFile<'_>) -> Option<String> {
+    look_up(source, read, |document| {
+        Some(
+            Definitions::read(document, stack)
+                .get(Kind::Volume, key)?
+                .name
+                .clone(),
+        )
+    })
+}
+
+/// Searches the merged files, whatever mistakes their services have.
+fn look_up(
+    source: &Source,
+    read: &ReadFile<'_>,
+    find: impl Fn(&Item<'_>) -> Option<String>,
+) -> Option<String> {
     let log = &Log::default();
     let reader = Reader { source, read, log };
     let files = reader.files()?;
@@ -241,10 +267,7 @@ pub fn profile_of(service: &str, source: &Source, read: &ReadFile<'_>) -> Option
         variables: Rc::new(files.variables),
     };
     let (document, _) = documents::merged(documents, &main, &reader)?;
-    let document = Item::document(&document, log);
-    let mut sections = ["services", "jobs"].into_iter();
-    let item = sections.find_map(|section| document.entry(section)?.entry(service))?;
-    item.entry("profiles")?.texts().into_iter().next()
+    find(&Item::document(&document, log))
 }
 
 fn finished(

@@ -125,6 +125,10 @@ impl Input {
         swarmlet_compose::profile_of(service, &self.source, &|path| self.read(path))
     }
 
+    pub(crate) fn volume_of(&self, key: &str, stack: &str) -> Option<String> {
+        swarmlet_compose::volume_of(key, stack, &self.source, &|path| self.read(path))
+    }
+
     /// Reports the mistakes that need no cluster to be found.
     pub(crate) fn check(&self) -> Result<()> {
         Ok(swarmlet_compose::check(&self.source, &|path| {

@@ -2,6 +2,7 @@
 
 pub(super) mod files;
 pub(crate) mod name;
+pub(super) mod volumes;
 
 use anyhow::{Result, bail};
 use swarmlet_compose::is_of;
