@@ -157,6 +157,8 @@ fn run(cli: Cli) -> Result<ExitCode> {
         })?,
         Command::Info(args) => one_thread()?
             .block_on(async { commands::cluster::info(&args, &target.connect().await?).await })?,
+        Command::Inspect(args) => one_thread()?
+            .block_on(async { commands::inspect::run(&args, &target.connect().await?).await })?,
         Command::Events(args) => {
             one_thread()?.block_on(commands::events::run(args, &target))?;
         }

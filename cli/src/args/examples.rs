@@ -23,6 +23,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("stats", "web db"),
     ("forward", "db 15432:5432"),
     ("route logs", "--failed web"),
+    ("inspect", "--format '{{.Spec.Name}}' web"),
     ("service restart", "web"),
     ("context show", ""),
     ("context use", "ssh://admin@host1 ssh://admin@host2"),

@@ -76,7 +76,9 @@ pub(crate) use node::{
     NodeCommand, NodeInspectArgs, NodeLsArgs, NodePsArgs, NodeRmArgs, NodeRoleArgs, NodeUpdateArgs,
 };
 pub(crate) use plan::DryRunFlags;
-pub(crate) use printed::{InspectFlags, ListFlags, OutputFormat, TaskListFlags};
+pub(crate) use printed::{
+    InspectArgs, InspectFlags, ListFlags, ObjectType, OutputFormat, TaskListFlags,
+};
 pub(crate) use remote::{ContextCommand, DownArgs, UpArgs};
 pub(crate) use route::{RouteCommand, RouteLogsArgs};
 pub(crate) use run::RunArgs;
@@ -253,6 +255,8 @@ pub(crate) enum Command {
     /// Deploy applications from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Show services, tasks, nodes or networks with the fields of `docker inspect`
+    Inspect(InspectArgs),
     /// Show the logs of a task, or start one without a manager
     #[command(subcommand)]
     Task(TaskCommand),

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, TypedValueParser, ValueParserFactory};
-use clap::{Arg, Args, Command};
+use clap::{Arg, Args, Command, ValueEnum};
 
 use crate::template::Template;
 
@@ -108,4 +108,27 @@ impl InspectFlags {
             OutputFormat::Table | OutputFormat::Json => None,
         }
     }
+}
+
+/// `swarmlet inspect`.
+#[derive(Debug, Args)]
+pub(crate) struct InspectArgs {
+    /// Print as json, or with a Go template
+    #[arg(short, long, default_value = "json")]
+    pub(crate) format: OutputFormat,
+    /// Look only at objects of this type
+    #[arg(long = "type", value_enum, value_name = "TYPE")]
+    pub(crate) kind: Option<ObjectType>,
+    /// Id, id prefix or name
+    #[arg(required = true, value_name = "OBJECT")]
+    pub(crate) names: Vec<String>,
+}
+
+/// The values of `inspect --type`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ObjectType {
+    Network,
+    Service,
+    Task,
+    Node,
 }

@@ -14,6 +14,11 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
         &["restart"],
         "use `swarmlet service restart SERVICE...`",
     ),
+    (
+        "stack",
+        &["inspect"],
+        "use `swarmlet stack services` or `swarmlet stack history`",
+    ),
     ("", &["status"], "use `swarmlet info`"),
     ("", &["version"], "use `swarmlet --version`"),
     (
