@@ -432,7 +432,8 @@ pub enum RuntimeError {
     /// The engine refused for a reason that may be temporary.
     #[error("{0}")]
     Refused(String),
-    /// The engine still works on an earlier attempt of this step, which may take minutes: try again.
+    /// The engine still works on an earlier attempt of this step, or another container must end first. That may take
+    /// minutes: try again.
     #[error("{0}")]
     Unfinished(String),
     /// The engine does not answer. The state of the containers is unknown, and no conclusions may be drawn.

@@ -29,7 +29,8 @@ impl Mount {
 
     /// Whether it is written, and is a named volume or a data directory of the host. People try databases in a directory
     /// below `/tmp`.
-    pub(crate) fn is_written_data(&self) -> bool {
+    #[must_use]
+    pub fn is_written_data(&self) -> bool {
         self.is_written() && (!self.is_of_the_host() || self.source.starts_with("/tmp/"))
     }
 
@@ -90,7 +91,7 @@ impl TaskSpec {
     }
 
     /// The mounts through which a task writes to named volumes and to data directories of its host.
-    pub(crate) fn written_data(&self) -> impl Iterator<Item = &Mount> {
+    pub fn written_data(&self) -> impl Iterator<Item = &Mount> {
         let mounts = self.containers.iter().flat_map(|one| &one.mounts);
         mounts.filter(|mount| mount.is_written_data())
     }

@@ -49,6 +49,7 @@ mod shutdown;
 mod start_period;
 mod steps;
 mod storage;
+mod swarm_writers;
 mod user;
 mod volume_users;
 mod volumes;
