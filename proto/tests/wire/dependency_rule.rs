@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 19] = [
+const ALLOWED: [(&str, &[&str]); 20] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
@@ -46,6 +46,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
     ),
     ("compat/docker-api", &["core", "proto"]),
     ("compat/compose", &["core"]),
+    ("compat/import", &["core", "compose"]),
     (
         "cli",
         &[
@@ -62,6 +63,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "aws-fake",
             "builder",
             "docker-api",
+            "import",
         ],
     ),
 ];

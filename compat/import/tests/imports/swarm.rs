@@ -1,0 +1,124 @@
+//! Docker Swarm, through a fake of its API.
+
+use base64::prelude::*;
+use proptest::proptest;
+use serde_json::{Value, json};
+use swarmlet_import::{Import, ImportError, MountedSecret};
+
+use crate::{check_golden, deployed, sample, texts};
+
+/// The answers of an engine, by their paths.
+fn engine() -> Value {
+    serde_json::from_slice(&std::fs::read(sample("swarm.json")).unwrap()).unwrap()
+}
+
+fn import(engine: &Value, names: &[&str]) -> Result<Import, ImportError> {
+    let names = Vec::from_iter(names.iter().map(ToString::to_string));
+    swarmlet_import::swarm(&names, &|path| {
+        engine
+            .get(path)
+            .cloned()
+            .ok_or_else(|| ImportError::Engine(path.to_owned()))
+    })
+}
+
+#[test]
+fn a_stack_has_no_defaults_and_no_identifiers() {
+    let import = import(&engine(), &["shop"]).unwrap();
+    check_golden(&import, "swarm-stack.yaml");
+    let [secret] = &import.secrets[..] else {
+        panic!("{:?}", import.secrets)
+    };
+    let mount = MountedSecret {
+        host: "host2".to_owned(),
+        container: "c0ffee".to_owned(),
+        path: "/run/secrets/password".to_owned(),
+    };
+    assert_eq!(
+        (
+            secret.name.as_str(),
+            secret.labels.len(),
+            &secret.mounts[..]
+        ),
+        ("shop_password", 0, &[mount][..])
+    );
+}
+
+#[test]
+fn every_field_of_a_service_is_translated_or_named() {
+    let mut engine = engine();
+    let mut spec: Value = serde_json::from_str(include_str!(
+        "../../../docker-api/src/spec/every-field.json"
+    ))
+    .unwrap();
+    spec["TaskTemplate"]["ContainerSpec"]["OfTomorrow"] = json!({"Size": 1});
+    spec["EndpointSpec"]["Ports"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"Protocol": "sctp", "TargetPort": 9}));
+    engine["/services"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"ID": "all", "Spec": spec}));
+    check_golden(&import(&engine, &[]).unwrap(), "swarm-every-field.yaml");
+}
+
+#[test]
+fn a_wrong_name_gets_the_right_ones() {
+    for (names, expected) in [
+        (
+            &["shpo"][..],
+            "Docker Swarm has no stack or service shpo: name one of shop",
+        ),
+        (
+            &[],
+            "all services of Docker Swarm belong to stacks: name one of shop",
+        ),
+        (
+            &["shop", "shop_db"],
+            "shop is a stack: import each stack into a separate file",
+        ),
+    ] {
+        assert_eq!(import(&engine(), names).unwrap_err().to_string(), expected);
+    }
+    assert_eq!(
+        deployed(&import(&engine(), &["shop_db"]).unwrap()).services[0]
+            .spec
+            .name,
+        "shop_db"
+    );
+}
+
+#[test]
+fn a_service_that_has_moved_already_gets_a_warning() {
+    let mut engine = engine();
+    for service in engine["/services"].as_array_mut().unwrap() {
+        service["Spec"]["Mode"] = json!({"Replicated": {"Replicas": 0}});
+    }
+    let warnings = import(&engine, &["shop_db"]).unwrap().warnings.concat();
+    assert!(warnings.contains("this file stops its tasks"), "{warnings}");
+}
+
+#[test]
+fn the_volume_of_each_replica_is_named_with_its_host() {
+    let text = engine()
+        .to_string()
+        .replace("shop_data", "kv{{.Task.Slot}}");
+    let mut engine: Value = serde_json::from_str(&text).unwrap();
+    let tasks = engine["/tasks"].as_array_mut().unwrap();
+    tasks.iter_mut().for_each(|task| task["Slot"] = 2.into());
+    let notes = import(&engine, &["shop_db"]).unwrap().notes.concat();
+    assert!(
+        notes.ends_with("\n  swarmlet volume use kv2 host2"),
+        "{notes}"
+    );
+}
+
+proptest! {
+    #[test]
+    fn a_config_keeps_its_bytes(text in texts()) {
+        let (mut engine, content) = (engine(), text + "\n");
+        engine["/configs/site"]["Spec"]["Data"] = BASE64_STANDARD.encode(&content).into();
+        assert_eq!(deployed(&import(&engine, &["shop"]).unwrap()).configs[0].content.0, content.as_bytes());
+    }
+}
