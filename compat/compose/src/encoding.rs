@@ -18,6 +18,12 @@ pub(crate) fn decode(bytes: &[u8]) -> String {
     }
 }
 
+/// The text of a file in UTF-8 or UTF-16; `None` if any part of it is invalid.
+#[must_use]
+pub fn text_of(bytes: &[u8]) -> Option<String> {
+    Some(decode(bytes)).filter(|text| !text.contains(INVALID))
+}
+
 /// The error for a text that contains [`INVALID`].
 pub(crate) fn refusal(what: &str) -> String {
     format!("{what} is not valid UTF-8, but perhaps Latin-1: save its file as UTF-8")

@@ -75,6 +75,7 @@ mod volume_names;
 mod yaml;
 
 pub use build::{Build, BuildContext, BuildSecret};
+pub use encoding::text_of;
 pub use large_paths::LargePath;
 pub use message::{Errors, Message, Position};
 pub use paths::{Access, Found};

@@ -1,6 +1,6 @@
 //! Writes Compose files for the services of Docker Swarm and of Amazon ECS.
 //!
-//! Start with [`swarm()`]. This crate reads only what it is given, and knows nothing about the cluster.
+//! Start with [`swarm()`] or [`ecs()`]. This crate reads only what it is given, and knows nothing about the cluster.
 //!
 //! ```text
 //! JSON ─▶ Field (notes what is read) ─▶ Mapping (keys and warnings) ─▶ text ─▶ read again by `swarmlet_compose`
@@ -15,11 +15,13 @@
 //! - The content of a secret never enters this crate.
 
 mod document;
+mod ecs;
 mod field;
 mod swarm;
 mod units;
 mod yaml;
 
+pub use ecs::ecs;
 pub use swarm::{MountedSecret, ReadEngine, SwarmSecret, swarm};
 
 /// A Compose file, and what its user must know.

@@ -3,6 +3,7 @@
 // Clippy does not treat helpers of tests as tests, but a panic here is a failed test too.
 #![allow(clippy::unwrap_used)]
 
+mod ecs;
 mod swarm;
 
 use std::path::{Path, PathBuf};

@@ -1,0 +1,205 @@
+//! Task definitions and services of ECS.
+
+use proptest::proptest;
+use serde_json::{Value, json};
+use swarmlet_core::model::{Part, VariablePart, variable};
+use swarmlet_import::{Import, ImportError};
+
+use crate::{check_golden, deployed, sample, texts};
+
+fn of_samples(names: &[&str]) -> Result<Import, ImportError> {
+    let files = names
+        .iter()
+        .map(|name| (name.to_string(), std::fs::read(sample(name)).unwrap()));
+    swarmlet_import::ecs(&Vec::from_iter(files), "swarmlet-prod")
+}
+
+fn of_bytes(bytes: impl Into<Vec<u8>>) -> Result<Import, ImportError> {
+    swarmlet_import::ecs(&[("task.json".to_owned(), bytes.into())], "swarmlet-prod")
+}
+
+fn of_json(json: &Value) -> Import {
+    of_bytes(json.to_string()).unwrap()
+}
+
+#[test]
+fn a_service_on_fargate_gets_sidecars_a_step_and_policies() {
+    check_golden(
+        &of_samples(&["ecs-services.json", "ecs-fargate.json"]).unwrap(),
+        "ecs-fargate.yaml",
+    );
+}
+
+#[test]
+fn terraforms_list_starts_with_the_container_that_others_link_to() {
+    check_golden(
+        &of_samples(&["ecs-containers.json"]).unwrap(),
+        "ecs-containers.yaml",
+    );
+}
+
+#[test]
+fn a_wrong_file_gets_one_error() {
+    let error = |text: &str| of_bytes(text).unwrap_err().to_string();
+    assert!(error("[{\n\"cpu\": ${cpu}}]").starts_with(
+        "task.json: invalid JSON: expected value at line 2 column 8, in `\"cpu\": ${cpu}}]`"
+    ));
+    for text in [
+        "[]",
+        "{}",
+        "[1]",
+        r#"{"services": []}"#,
+        r#"{"family": "web"}"#,
+    ] {
+        assert!(
+            error(text).starts_with("task.json: containerDefinitions is missing"),
+            "{text}"
+        );
+    }
+    assert!(error(r#"{"services": [], "failures": [{"reason": "MISSING"}]}"#).contains("MISSING"));
+    assert!(
+        of_samples(&["ecs-services.json"])
+            .unwrap_err()
+            .to_string()
+            .contains("describe-task-definition --task-definition arn:")
+    );
+}
+
+#[test]
+fn a_file_of_powershell_is_read() {
+    let json = json!({"ContainerDefinitions": [{"Name": "web", "Image": "nginx"}]});
+    let utf16 = format!("\u{feff}{json:#}").replace('\n', "\r\n");
+    assert_eq!(
+        of_bytes(Vec::from_iter(
+            utf16.encode_utf16().flat_map(u16::to_le_bytes)
+        )),
+        Ok(of_json(&json))
+    );
+}
+
+#[test]
+fn a_file_that_cannot_be_deployed_says_why() {
+    let import = of_json(
+        &json!([{"name": "web", "memory": "${memory}", "portMappings": [{"containerPort": 80}]}]),
+    );
+    assert_eq!(
+        import.warnings,
+        ["services.web: [0].memory is not imported: \"${memory}\""]
+    );
+    assert!(
+        import.mistakes[0].contains("services.web: the service has no image"),
+        "{:?}",
+        import.mistakes
+    );
+}
+
+#[test]
+fn containers_that_wait_for_each_other_are_named() {
+    let waiting = |name, other| json!({"name": name, "image": name, "portMappings": [{"containerPort": 80 + u16::from(name == "a")}], "dependsOn": [{"containerName": other, "condition": "START"}]});
+    let import = of_json(&json!([waiting("a", "b"), waiting("b", "a")]));
+    assert_eq!(
+        import.warnings[1],
+        "services.b: dependsOn a is not imported, because a sidecar starts later"
+    );
+}
+
+proptest! {
+    #[test]
+    fn a_text_reaches_the_container_unchanged(text in texts()) {
+        let key = format!("k{text}");
+        let json = json!([{"name": "web", "image": "nginx", "command": ["echo", text], "dockerLabels": {&key: text}, "environment": [{"name": "A", "value": text}]}]);
+        let stack = deployed(&of_json(&json));
+        let container = &stack.services[0].spec.task.containers[0];
+        let literal = |part| match part {
+            VariablePart::Plain(Part::Text(text)) => text,
+            other => panic!("{other:?}"),
+        };
+        let value: String = variable(&container.env[0]).unwrap().into_iter().map(literal).collect();
+        assert_eq!((value, &container.args[1], &container.labels[&key]), (format!("A={text}"), &text, &text));
+    }
+}
+
+#[test]
+fn a_step_never_replaces_a_mount_of_its_service() {
+    let mount = |volume| json!([{"sourceVolume": volume, "containerPath": "/data"}]);
+    let import = of_json(&json!({
+        "volumes": [{"name": "x", "host": {"sourcePath": "/srv/x"}}, {"name": "y", "host": {"sourcePath": "/srv/y"}}],
+        "containerDefinitions": [
+            {"name": "web", "image": "web", "privileged": true, "mountPoints": mount("x"), "dependsOn": [{"containerName": "init", "condition": "SUCCESS"}]},
+            {"name": "init", "image": "init", "mountPoints": mount("y")},
+        ],
+    }));
+    assert!(
+        import.mistakes[0]
+            .starts_with("container init and its service mount different volumes at /data")
+    );
+    let spec = &deployed(&import).services[0].spec;
+    assert_eq!(
+        (
+            spec.task.containers[0].mounts[0].source.as_str(),
+            spec.pre_start[0].privileged
+        ),
+        ("/srv/x", Some(false))
+    );
+}
+
+#[test]
+fn a_service_gets_the_revision_that_it_runs() {
+    let file = |json: Value| ("file.json".to_owned(), json.to_string().into_bytes());
+    let revision = |number: u32| {
+        file(
+            json!({"family": "f", "revision": number, "containerDefinitions": [{"name": "a", "image": format!("a:{number}")}]}),
+        )
+    };
+    let service = file(json!({"serviceName": "web", "taskDefinition": "f:7"}));
+    let stack = deployed(
+        &swarmlet_import::ecs(&[revision(9), revision(7), service.clone()], "hosts").unwrap(),
+    );
+    assert_eq!(
+        (
+            stack.services[0].spec.name.as_str(),
+            stack.services[0].spec.task.containers[0].image.as_str()
+        ),
+        ("web_web", "a:7")
+    );
+    let import = swarmlet_import::ecs(&[revision(9), service], "hosts").unwrap();
+    assert_eq!(
+        import.warnings,
+        ["services.a: the service runs f:7, but this is f:9"]
+    );
+}
+
+#[test]
+fn a_step_does_not_inherit_the_user_of_its_service() {
+    let import = of_json(&json!([
+        {"name": "web", "image": "app", "user": "1000", "readonlyRootFilesystem": true, "dependsOn": [{"containerName": "init", "condition": "SUCCESS"}]},
+        {"name": "init", "image": "app", "command": ["chown"], "memory": 256},
+    ]));
+    let step = &deployed(&import).services[0].spec.pre_start[0];
+    assert_eq!(step.user.as_deref(), Some("root"));
+    for part in [
+        "read-only file system",
+        "memory limit of its service, not 256M",
+    ] {
+        assert!(import.warnings.concat().contains(part), "{part}");
+    }
+}
+
+#[test]
+fn each_host_has_the_shared_volumes_and_the_paths_of_an_instance() {
+    let file = |json: Value| ("file.json".to_owned(), json.to_string().into_bytes());
+    let points = ["cache", "files", "engine"]
+        .map(|name| json!({"sourceVolume": name, "containerPath": format!("/{name}")}));
+    let definition = json!({"family": "f", "containerDefinitions": [{"name": "a", "image": "a", "mountPoints": points}], "volumes": [
+        {"name": "cache", "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true}},
+        {"name": "files", "host": {"sourcePath": "/srv/files"}},
+        {"name": "engine", "host": {"sourcePath": "/var/run/docker.sock"}},
+    ]});
+    let service = json!({"serviceName": "web", "taskDefinition": "f", "desiredCount": 2});
+    let import = swarmlet_import::ecs(&[file(definition), file(service)], "hosts").unwrap();
+    let stack = deployed(&import);
+    let mounts = &stack.services[0].spec.task.containers[0].mounts;
+    assert_eq!(mounts[0].source, "cache-{{.Node.ID}}");
+    assert_eq!(import.yaml.matches("create_host_path: true").count(), 1);
+    assert!(import.yaml.contains("- /var/run/docker.sock:/engine\n"));
+}
