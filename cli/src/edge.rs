@@ -169,6 +169,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Selftest(args) => {
             return one_thread()?.block_on(commands::selftest::run(&args, &target));
         }
+        Command::Import(command) => {
+            return one_thread()?.block_on(commands::import::run(command, &target));
+        }
         Command::Up(args) => return one_thread()?.block_on(commands::up::run(&args, &target)),
         Command::Down(args) => return one_thread()?.block_on(commands::down::run(args, &target)),
         Command::Context(command) => commands::context::run(command, &target)?,

@@ -18,6 +18,7 @@ mod edge;
 mod event_stream;
 #[cfg(target_os = "linux")]
 mod host;
+mod local_engine;
 mod log_stream;
 #[cfg(test)]
 #[cfg(target_os = "linux")]

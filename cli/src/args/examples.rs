@@ -23,6 +23,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("stats", "web db"),
     ("forward", "db 15432:5432"),
     ("route logs", "--failed web"),
+    ("import swarm", "--copy-secrets shop"),
+    ("import ecs", "task-definition.json services.json"),
     ("inspect", "--format '{{.Spec.Name}}' web"),
     ("service restart", "web"),
     ("context show", ""),

@@ -17,6 +17,7 @@ mod forward;
 #[cfg(target_os = "linux")]
 pub(crate) mod host;
 mod image;
+mod import;
 mod lb;
 mod logs;
 #[cfg(test)]
@@ -65,6 +66,7 @@ pub(crate) use file::{
 };
 pub(crate) use forward::{ForwardArgs, ForwardedPort};
 pub(crate) use image::{BuildFlags, ImageCommand, ImagePushArgs};
+pub(crate) use import::{ImportCommand, ImportSwarmArgs};
 pub(crate) use lb::{LbArgs, LbCommand, LbRestartArgs, LbStatusArgs};
 pub(crate) use logs::{
     LogFlags, ServiceLogsArgs, StackLogsArgs, TaskCommand, TaskLogsArgs, TaskStartArgs,
@@ -255,6 +257,9 @@ pub(crate) enum Command {
     /// Deploy applications from Compose files
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Write a Compose file for what runs on Docker Swarm or Amazon ECS
+    #[command(subcommand)]
+    Import(ImportCommand),
     /// Show services, tasks, nodes or networks with the fields of `docker inspect`
     Inspect(InspectArgs),
     /// Show the logs of a task, or start one without a manager

@@ -75,7 +75,9 @@ fn help_calls_the_whole_a_cluster() {
             .filter(|word| !word.is_empty())
             .collect();
         for pair in words.windows(2) {
-            assert!(pair[1] != "swarm" || pair[0] == "docker", "{help}");
+            // The command `import swarm` is named after Docker Swarm.
+            let is_of_docker = pair[0] == "docker" || command.get_name() == "swarm";
+            assert!(pair[1] != "swarm" || is_of_docker, "{help}");
         }
     }
 }

@@ -22,6 +22,7 @@ pub(crate) mod forward;
 mod guards;
 pub(crate) mod image;
 pub(crate) mod image_definitions;
+pub(crate) mod import;
 pub(crate) mod inspect;
 mod job_request;
 mod job_runs;

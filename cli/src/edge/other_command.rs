@@ -46,8 +46,8 @@ const INSTEAD: &[(&str, &[&str], &str)] = &[
     (
         "",
         &[
-            "bake", "build", "builder", "buildx", "history", "import", "load", "login", "logout",
-            "manifest", "pull", "save", "search", "tag", "trust",
+            "bake", "build", "builder", "buildx", "history", "load", "login", "logout", "manifest",
+            "pull", "save", "search", "tag", "trust",
         ],
         "run `docker {command}`; `swarmlet stack deploy` builds images, and `swarmlet image push` stores them in the cluster",
     ),
