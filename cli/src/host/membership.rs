@@ -4,16 +4,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use swarmlet_core::model::{Availability, ClusterSpec};
 use swarmlet_daemon::resolve::check as check_address;
 use swarmlet_daemon::{exposure, is_own};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
 
-use crate::args::host::{InitArgs, JoinArgs, LeaveArgs};
+use crate::args::host::{DaemonFlags, InitArgs, JoinArgs, LeaveArgs};
 use crate::client::{Client, call_within};
 use crate::commands::role::warn_of_two;
+use crate::host::docker_swarm::DockerSwarm;
 use crate::host::start::{self, Started};
 use crate::output::print;
 use crate::waiting::Wait;
@@ -58,7 +59,8 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
         }
         return print_alone(&answer?);
     }
-    let answer = undo_start(answer, started, &client, socket).await?;
+    let answer = undo_start(answer, started, &client, socket).await;
+    let answer = answer.map_err(|error| blame_docker_swarm(error, &args.daemon))?;
     warn_of_address(&answer.address);
     print(&format!(
         "Swarm initialized: current node ({}) is now a manager.\n\n\
@@ -69,6 +71,26 @@ pub(crate) async fn init(args: InitArgs, socket: &Path) -> Result<()> {
         answer.node_id, answer.worker_token, answer.address
     ))?;
     Ok(())
+}
+
+/// Replaces the error about a cluster port that Docker Swarm holds.
+fn blame_docker_swarm(error: anyhow::Error, flags: &DaemonFlags) -> anyhow::Error {
+    let advice = || {
+        let stored = flags
+            .clone()
+            .settings()
+            .ok()
+            .filter(|_| error.to_string().contains("cannot listen on"))?
+            .stored;
+        let other =
+            DockerSwarm::find(stored.docker_host.as_deref())?.replacement_of(stored.listen)?;
+        let (port, other_port) = (stored.listen.port(), other.port());
+        Some(anyhow!(
+            "Docker Swarm uses port {port} on this host: {}, and open port {other_port} between the hosts",
+            start::how_to_listen_on(other)
+        ))
+    };
+    advice().unwrap_or(error)
 }
 
 /// Warns about an --advertise-addr that is not an address of this machine. Otherwise a typing error
@@ -174,7 +196,8 @@ pub(crate) async fn join(args: JoinArgs, socket: &Path) -> Result<()> {
     };
     let _wait = Wait::at_most(JOIN_DEADLINE, "this node to join the cluster");
     let answer = call_within(JOIN_DEADLINE, client.local().join(request)).await;
-    let answer = undo_start(answer, started, &client, socket).await?;
+    let answer = undo_start(answer, started, &client, socket).await;
+    let answer = answer.map_err(|error| blame_docker_swarm(error, &args.daemon))?;
     // The node has joined, even if the daemon fails afterwards.
     if let Ok(info) = client.info().await {
         warn_of_address(&info.address);

@@ -6,6 +6,7 @@
 pub(crate) mod aws;
 mod demo;
 mod dial_stdio;
+mod docker_swarm;
 mod doctor;
 mod install;
 pub(crate) mod lb;

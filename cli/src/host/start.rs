@@ -107,6 +107,17 @@ fn warn_of_settings(flags: &DaemonFlags) {
     );
 }
 
+/// A daemon that systemd has started ignores the flags of `init` and `join`.
+pub(super) fn how_to_listen_on(address: std::net::SocketAddr) -> String {
+    if systemd_has_unit() {
+        return format!(
+            "add SWARMLET_LISTEN_ADDR={address} to {}, run `systemctl restart {UNIT}`, repeat the command",
+            settings::PATH
+        );
+    }
+    format!("repeat the command with --listen-addr {address}")
+}
+
 fn systemd_has_unit() -> bool {
     systemd::runs() && systemd::run(&["cat", UNIT]).is_ok()
 }

@@ -10,6 +10,7 @@ use swarmlet_daemon::{advertise, has_kernel_path, supports_networks};
 use swarmlet_network::kernel::{FILE_SYSTEM, installed};
 
 use super::{Case, Finding};
+use crate::host::docker_swarm::DockerSwarm;
 
 /// Descriptors that a busy node needs: two for each forwarded connection.
 const DESCRIPTORS: u64 = 65_536;
@@ -36,9 +37,27 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
     findings.push(control_groups(Path::new("/sys/fs/cgroup")));
     findings.push(time_service(Path::new("/")));
     findings.extend(kernel());
-    if !daemon_runs {
-        let stored = &case.settings.stored;
+    let stored = &case.settings.stored;
+    let swarm = DockerSwarm::find(stored.docker_host.as_deref());
+    findings.extend(swarm.as_ref().map(docker_swarm));
+    if let Some(other) = swarm.and_then(|swarm| swarm.replacement_of(stored.listen)) {
+        let found = format!(
+            "Docker Swarm uses port {}, so this host cannot be a manager of swarmlet",
+            stored.listen.port()
+        );
+        let remedy = format!(
+            "use port {} on all hosts: set --listen-addr to {other}",
+            other.port()
+        );
+        findings.push(if case.record.is_some() {
+            Finding::warning("cluster port", found, remedy)
+        } else {
+            Finding::problem("cluster port", found, remedy)
+        });
+    } else if !daemon_runs {
         findings.push(port("cluster port", stored.listen, "--listen-addr"));
+    }
+    if !daemon_runs {
         findings.push(port("health page", stored.http, "--http-addr"));
         // The balancer of a node keeps this port while its daemon is down.
         let own = advertise(&case.advertise, stored.listen, None);
@@ -49,6 +68,14 @@ pub(super) fn look(case: &Case, daemon_runs: bool) -> Vec<Finding> {
         }
     }
     findings
+}
+
+fn docker_swarm(swarm: &DockerSwarm) -> Finding {
+    let found = match Vec::from_iter(swarm.published.iter().map(ToString::to_string)).join(", ").as_str() {
+        "" => "runs on this host too; its published ports, which `docker service ls` shows, are not free".to_owned(),
+        ports => format!("runs on this host too, and publishes {ports}: give swarmlet's services other ports"),
+    };
+    Finding::ok("Docker Swarm", found)
 }
 
 /// Lists what container networks and the kernel path have changed in the kernel of this host.
