@@ -43,7 +43,7 @@ pub(crate) async fn assume(
     session: &str,
 ) -> Result<RoleCredentials, Status> {
     aws_roles::check(state, role).map_err(|error| Status::failed_precondition(error.0))?;
-    let (client, _) = super::client("an IAM role for tasks")?;
+    let (client, _) = super::client("an IAM role for tasks (--aws-role, x-aws-role)")?;
     client
         .assume_role(role, session)
         .await

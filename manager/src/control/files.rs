@@ -58,7 +58,10 @@ pub(super) async fn complete(
     let mut spec: FileSpec = required(spec, "spec")?.try_into()?;
     if let Some(text) = spec.unread_source().filter(|_| kind == FileKind::Secret) {
         let source = AwsSecret::parse(text).map_err(|error| status::of_spec(&error))?;
-        let (client, _) = aws::client(&format!("reading secret {} from AWS", spec.name))?;
+        let (client, _) = aws::client(&format!(
+            "reading secret {} from AWS (--aws, x-aws)",
+            spec.name
+        ))?;
         let value = client.secret(source, spec.labels.get(AwsSecret::KEY).map(String::as_str));
         let failed = |error| {
             let advice = match error {
