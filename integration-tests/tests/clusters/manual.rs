@@ -66,6 +66,10 @@ const PAGES: &[(&str, Example)] = &[
         DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
     ),
     (
+        "docs/moving-in.md",
+        DoesNotRun("needs Docker Swarm: `moving_in` follows the page"),
+    ),
+    (
         "docs/selftest.md",
         DoesNotRun("takes a minute: `selftest` runs it on sound hosts, and with planted faults"),
     ),
