@@ -5,6 +5,7 @@ mod deploy;
 mod disaster;
 mod fleet;
 mod hosts;
+mod import;
 mod laptop;
 mod moto;
 mod refresh;

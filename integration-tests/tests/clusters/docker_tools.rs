@@ -89,6 +89,15 @@ fn tools_find_what_they_need() -> Result<()> {
     images_are_pinned(&cluster)
 }
 
+#[test]
+fn flags_and_templates_are_those_of_the_real_client() -> Result<()> {
+    let cluster = Cluster::start(1)?;
+    let manager = &cluster.hosts[0];
+    script(manager, &socket(manager), "habits.sh")?
+        .success()
+        .map(drop)
+}
+
 /// Docker's command line asks the registry through the socket. A deployment that does not ask again changes nothing.
 fn images_are_pinned(cluster: &Cluster) -> Result<()> {
     let (manager, registry) = (&cluster.hosts[0], cluster.hosts.registry(5000)?);

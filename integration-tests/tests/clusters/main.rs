@@ -28,6 +28,7 @@ mod kernel_path;
 mod laptop;
 mod manual;
 mod many_deployments;
+mod moving_in;
 mod network;
 mod package;
 mod proxy_protocol;

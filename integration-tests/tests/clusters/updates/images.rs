@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use swarmlet_integration_tests::{Image, Registry, measured::noted, swarmlet_binary, wait_until};
 
-use crate::cluster::{Cluster, SOON};
+use crate::cluster::{Cluster, SOON, script};
 
 /// `user:secret`, as registries and Docker's configuration want it.
 const CREDENTIALS: &str = "dXNlcjpzZWNyZXQ=";
@@ -125,6 +125,37 @@ fn a_tag_is_resolved_once_and_rolled_out_again_when_it_has_moved() {
     assert_eq!(versions(&cluster).unwrap(), ["1"; 6]);
 
     cluster.swarmlet(&["service", "rm", "ng"]).unwrap();
+}
+
+#[test]
+fn resolve_image_decides_which_tags_a_deployment_follows() -> Result<()> {
+    let cluster = Cluster::start(1)?;
+    let (host, registry) = (&cluster.hosts[0], cluster.hosts.registry(5000)?);
+    let app = registry.reference("app");
+    let deploy = |tag: &str, when: &str| {
+        let service =
+            format!("{{image: '{app}:{tag}', deploy: {{update_config: {{monitor: 1s}}}}}}");
+        let line = format!("s stack deploy --quiet --resolve-image {when} -c - shop");
+        script(
+            host,
+            &format!("echo \"services: {{web: {service}}}\" | {line}"),
+        )?;
+        anyhow::Ok(recorded(&cluster, "shop_web")?.0)
+    };
+    let first = format!("{app}:a@{}", registry.push("app:a", &server(), 1)?);
+    assert_eq!(deploy("a", "always")?, first);
+
+    let moved = format!("{app}:a@{}", registry.push("app:a", &server(), 2)?);
+    let started = cluster.started()?;
+    assert_eq!(deploy("a", "changed")?, first);
+    assert_eq!(deploy("a", "never")?, first);
+    assert_eq!(cluster.started()?, started);
+    assert_eq!(deploy("a", "always")?, moved);
+
+    let other = format!("{app}:b@{}", registry.push("app:b", &server(), 3)?);
+    assert_eq!(deploy("b", "changed")?, other);
+    assert_eq!(deploy("a", "never")?, format!("{app}:a"));
+    Ok(())
 }
 
 #[test]
