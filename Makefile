@@ -198,6 +198,7 @@ test-tour: test-prerequisites ## One cluster of hosts under load uses the main f
 
 test-simulation: ## The long simulations of core, with a new seed unless SEED=N names one.
 	SEED=$(or $(SEED),$(shell date +%s)) $(RUN) --test simulated -- ::slow_
+	PROPTEST_CASES=96 $(RUN) --test simulated -- retries:: deployments::
 
 # Downloads leave the processors to the compiler. The compiler's output would hide sudo's question for the password.
 test-prepare:

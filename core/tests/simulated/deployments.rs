@@ -283,7 +283,7 @@ const WORKING: Files = Files {
 };
 
 proptest! {
-    #![proptest_config(cases::config(64))]
+    #![proptest_config(cases::config(32))]
 
     #[test]
     fn verdicts_are_true_and_the_stack_keeps_serving(

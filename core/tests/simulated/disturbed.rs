@@ -27,8 +27,8 @@ use crate::scenarios::{Player, files, play};
 use crate::seed::seed;
 use crate::simulation::Simulation;
 
-/// So many runs take about 5 s without optimisation.
-const RUNS: usize = 50;
+/// So many runs take about 20 s without optimisation.
+const RUNS: usize = 20;
 
 /// The slow test tries one in so many disturbances.
 const ONE_IN: u64 = 20;

@@ -180,7 +180,7 @@ fn working(simulation: &Simulation) -> usize {
 }
 
 proptest! {
-    #![proptest_config(cases::config(96))]
+    #![proptest_config(cases::config(32))]
 
     #[test]
     fn retries_take_no_more_tasks_than_the_settings_allow(

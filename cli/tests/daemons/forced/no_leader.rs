@@ -84,7 +84,7 @@ const DOCKER_READS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn a_follower_and_a_former_leader_answer_every_read() {
+fn slow_a_follower_and_a_former_leader_answer_every_read() {
     let managers = Managers::start();
     let cluster = &managers.cluster;
     for (line, _) in READS {
