@@ -135,7 +135,7 @@ impl Template {
             let mut headers = Value::from_iter(words.map(|word| (word, header(word))));
             headers[LABELS] =
                 Value::from_iter(source.split('"').map(|label| (label, label.to_uppercase())));
-            // Docker ignores errors here too: a header is a text, whatever the type of its field is.
+            // Docker ignores errors here too: every header is a string, even if its field is not.
             text = self
                 .run(&functions::for_headers().parse(&source)?, headers)
                 .unwrap_or_else(|_| "\n".to_owned());

@@ -252,7 +252,7 @@ pub fn volume_of(key: &str, stack: &str, source: &Source, read: &ReadFile<'_>) -
     })
 }
 
-/// Searches the merged files, whatever mistakes their services have.
+/// Searches the merged files, even if their services have mistakes.
 fn look_up(
     source: &Source,
     read: &ReadFile<'_>,

@@ -76,7 +76,7 @@ impl Node {
         }
     }
 
-    /// Its form on one line, unless it is a collection.
+    /// The YAML of a scalar. `None` for a list, a mapping, or a key without a value.
     fn inline(&self) -> Option<String> {
         match self {
             Self::Text(text) => Some(quoted(&text.replace('$', "$$"))),
