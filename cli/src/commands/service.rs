@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
+use swarmlet_core::data_warnings::ONE_HOST_PREFIX;
 use swarmlet_core::model::Service;
 use swarmlet_core::verdict::Aim;
 use swarmlet_docker_api::View;
@@ -204,7 +205,7 @@ async fn scale(args: &ScaleArgs, client: &Client) -> Result<ExitCode> {
                     answer
                         .warnings
                         .into_iter()
-                        .filter(|text| text.starts_with("note: all replicas")),
+                        .filter(|text| text.starts_with(ONE_HOST_PREFIX)),
                 ));
                 print(&format!("{name} scaled to {replicas}\n"))?;
                 scaled.push(Awaited::new(&answer.id, Aim::Tasks)?);

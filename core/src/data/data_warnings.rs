@@ -29,6 +29,9 @@ pub fn two_writers(spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
+/// The beginning of the text of [`one_host`]. `service scale` prints no other warning.
+pub const ONE_HOST_PREFIX: &str = "note: all replicas";
+
 /// Notes that all replicas run on the node of a local volume, unless they did so `before`.
 #[must_use]
 pub fn one_host(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
@@ -42,7 +45,7 @@ pub fn one_host(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<Stri
     };
     let volume = tie(spec).filter(|_| before.and_then(tie).is_none())?;
     Some(format!(
-        "note: all replicas of service {} share the local volume {}, so they run on one host and fail with it. To spread \
+        "{ONE_HOST_PREFIX} of service {} share the local volume {}, so they run on one host and fail with it. To spread \
          them, use shared storage such as NFS, or end the volume's name with {PER_SLOT}",
         spec.name,
         printable(&volume)
