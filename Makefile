@@ -111,7 +111,7 @@ mutants: ## Makes small changes to the code and lists those that no test notices
 kernel-program: ## Compiles the BPF object of the kernel path after a change of its C source; needs clang-14 and libbpf-dev.
 	network/kernel-path/program/build
 
-generate: ## Generates the code of the messages, docs/commands.md and the man pages again, after a change of a .proto file, a setting or a flag.
+generate: ## Generates the code of the messages, docs/reference/commands.md and the man pages again, after a change of a .proto file, a setting or a flag.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen
 	UPDATE_GOLDEN=1 $(TEST) --bin swarmlet -- args::reference:: args::man::
 

@@ -1,4 +1,4 @@
-# A cluster behind an Application Load Balancer: its network and its hosts. See template.md.
+# A cluster behind an Application Load Balancer: its network and its hosts. See docs/reference/aws-template.md.
 
 terraform {
   required_version = ">= 1.10"

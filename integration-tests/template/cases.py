@@ -107,7 +107,7 @@ class Cases(unittest.TestCase):
         outputs = template.apply()
         self.assertEqual(outputs["url"], "https://shop.example.com")
         self.assertEqual(outputs["vpc_ranges"], ["172.31.0.0/16"])
-        self.assertIn("x-trust-proxy: [172.31.0.0/16]", (REPOSITORY / "docs/aws.md").read_text())
+        self.assertIn("x-trust-proxy: [172.31.0.0/16]", (REPOSITORY / "docs/guides/aws.md").read_text())
         self.assertEqual(size("swarmlet-prod"), (3, 3, 9))
         self.assertEqual(listeners(), {80: "redirect", 443: "forward"})
         self.assertEqual(record_types(zone), {"NS", "SOA", "A", "CNAME"})
@@ -261,7 +261,8 @@ class Cases(unittest.TestCase):
 
     def test_commands_of_the_cli_page(self) -> None:
         directory = REPOSITORY / "docs/aws"
-        (commands,) = re.findall(r"```sh\n(.*?)```", (directory / "cli.md").read_text(), re.DOTALL)
+        page = (REPOSITORY / "docs/guides/aws-cli.md").read_text()
+        (commands,) = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
         run("sh", "-ec", commands, cwd=directory)
         self.assertEqual(list(groups()), ["swarmlet-prod"])
         self.assertEqual(resources("swarmlet-prod", "s3:PutObject"), {f"arn:aws:s3:::{BUCKET}/prod/*"})

@@ -123,7 +123,7 @@
 //!
 //! IPv4 only, Linux 5.9 or later, one node per host, Docker runtime only. The host itself reaches only its own
 //! containers. Pings are answered; other ICMP, multicast and broadcast are not carried. The relays are slower than an
-//! unencrypted overlay: `docs/performance.md` has the figures.
+//! unencrypted overlay: `docs/reference/performance.md` has the figures.
 
 mod buffer;
 mod carry;

@@ -22,7 +22,9 @@ install -D -m 644 -t %{buildroot}/usr/lib/systemd/system packaging/swarmlet.serv
 install -D -m 644 -t %{buildroot}/usr/lib/systemd/system/swarmlet-lb-.service.d packaging/swarmlet-lb.conf
 install -D -m 644 -t %{buildroot}/etc/swarmlet packaging/swarmlet.env
 install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet README.md CHANGELOG.md SECURITY.md LICENSE
-install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet/docs docs/*.md
+for folder in docs docs/guides docs/reference; do
+	install -D -m 644 -t %{buildroot}/usr/share/doc/swarmlet/$folder $folder/*.md
+done
 packaging/man/install %{buildroot}
 
 %files

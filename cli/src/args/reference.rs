@@ -1,4 +1,4 @@
-//! Generates docs/commands.md from the definition of the command line, and checks the rules for help texts.
+//! Generates docs/reference/commands.md from the definition of the command line, and checks the rules for help texts.
 //!
 //! `UPDATE_GOLDEN=1` writes the page.
 
@@ -8,7 +8,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use super::Cli;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 
 const INTRODUCTION: &str = "\
 # Commands
@@ -41,7 +41,7 @@ fn the_page_is_current() {
     let stored = std::fs::read_to_string(PAGE).unwrap();
     assert!(
         stored == page,
-        "docs/commands.md is outdated: run `make generate`"
+        "docs/reference/commands.md is outdated: run `make generate`"
     );
 }
 

@@ -68,7 +68,7 @@ async fn create(args: NetworkCreateArgs, client: &Client) -> Result<()> {
 pub(super) fn unencrypted(spec: &NetworkSpec) -> Option<String> {
     (spec.forward == Forward::Kernel).then(|| {
         format!(
-            "network {} uses the kernel path: its traffic between nodes is not encrypted (see docs/kernel-path.md)",
+            "network {} uses the kernel path: its traffic between nodes is not encrypted (see docs/guides/kernel-path.md)",
             spec.name
         )
     })

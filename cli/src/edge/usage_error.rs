@@ -83,7 +83,9 @@ fn dockers(error: &clap::Error) -> Option<String> {
         .split('=')
         .next()?;
     (error.kind() == ErrorKind::UnknownArgument && DOCKERS_FLAGS.contains(&flag)).then(|| {
-        format!("error: swarmlet does not support --{flag} of Docker Swarm: see docs/docker.md")
+        format!(
+            "error: swarmlet does not support --{flag} of Docker Swarm: see docs/guides/docker.md"
+        )
     })
 }
 
@@ -237,7 +239,7 @@ mod tests {
         };
         check(
             "swarmlet init --autolock",
-            "error: swarmlet does not support --autolock of Docker Swarm: see docs/docker.md",
+            "error: swarmlet does not support --autolock of Docker Swarm: see docs/guides/docker.md",
         );
         check(
             "swarmlet swarm init",

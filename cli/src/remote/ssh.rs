@@ -106,7 +106,7 @@ impl Running {
         if host.name.is_empty() {
             return Err(Failure::new(
                 "its Auto Scaling group installs and removes the hosts",
-                "change the group instead (docs/aws.md)",
+                "change the group instead (docs/guides/aws.md)",
             ));
         }
         let key = host

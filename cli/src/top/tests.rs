@@ -230,10 +230,10 @@ fn the_documentation_shows_the_overview() {
         std::fs::read_to_string(path).unwrap()
     };
     let screen = read("src/top/screens/overview-80x24.txt");
-    let is_shown = read("../docs/monitoring.md").contains(&format!("```\n{screen}```\n"));
+    let is_shown = read("../docs/guides/monitoring.md").contains(&format!("```\n{screen}```\n"));
     assert!(
         is_shown,
-        "copy this screen to docs/monitoring.md:\n{screen}"
+        "copy this screen to docs/guides/monitoring.md:\n{screen}"
     );
 }
 

@@ -171,7 +171,7 @@ impl ClusterSpec {
         }
         if self.scale_hosts.is_some() && self.aws.is_none() {
             return invalid(
-                "--scale-hosts needs a cluster that `join --aws` has created: see docs/aws.md"
+                "--scale-hosts needs a cluster that `join --aws` has created: see docs/guides/aws.md"
                     .to_owned(),
             );
         }

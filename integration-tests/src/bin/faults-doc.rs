@@ -1,5 +1,5 @@
 //! Prints a report of the last measurements of the tests of faults, of updates, of the package,
-//! and of leaving nodes. `docs/reliability.md` is a summary of it.
+//! and of leaving nodes. `docs/reference/reliability.md` is a summary of it.
 //!
 //! Reads the names of the tests from standard input, in the format of `--list`. A test without
 //! measurements is an error, because it would be missing on the page.

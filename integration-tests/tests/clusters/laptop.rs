@@ -28,7 +28,7 @@ pub(crate) const HOSTS: [&str; 3] = ["ubuntu@10.0.0.1", "ubuntu@10.0.0.2", "ubun
 pub(crate) const STATE: &str = "/dev/shm/state";
 
 /// The page that shows what `swarmlet up` prints.
-const PAGE: &str = include_str!("../../../docs/install.md");
+const PAGE: &str = include_str!("../../../docs/guides/install.md");
 
 /// Makes a machine with an SSH server. `guest` may use sudo only with a password.
 const SERVER: &str = r#"

@@ -34,122 +34,137 @@ const NO_CLUSTER: &str = "swarmlet down --yes";
 /// Every page, in the order in which the examples run. An entry with an anchor means the example of that section.
 const PAGES: &[(&str, Example)] = &[
     ("README.md", RunsAfter(A_DOCKERFILE)),
-    ("docs/compose.md", RunsAfter("swarmlet stack rm shop")),
-    ("docs/deployments.md", RunsAfter(AS_IT_IS)),
-    ("docs/services.md", RunsAfter("swarmlet stack rm votes")),
-    ("docs/secrets.md", RunsAfter(NO_SERVICES)),
-    ("docs/volumes.md", RunsAfter(NO_SERVICES)),
-    ("docs/networks.md", RunsAfter(NO_SERVICES)),
-    ("docs/docker.md", RunsAfter(NO_SERVICES)),
-    ("docs/ports.md#routes", RunsAfter(NO_SERVICES)),
     (
-        "docs/applications.md#sticky-sessions",
+        "docs/guides/compose.md",
+        RunsAfter("swarmlet stack rm shop"),
+    ),
+    ("docs/guides/deployments.md", RunsAfter(AS_IT_IS)),
+    (
+        "docs/guides/services.md",
+        RunsAfter("swarmlet stack rm votes"),
+    ),
+    ("docs/guides/secrets.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/volumes.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/networks.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/docker.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/ports.md#routes", RunsAfter(NO_SERVICES)),
+    (
+        "docs/guides/applications.md#sticky-sessions",
         RunsAfter(NO_SERVICES),
     ),
-    ("docs/guards.md", RunsAfter(NO_SERVICES)),
-    ("docs/kernel-path.md", RunsAfter(NO_SERVICES)),
-    ("docs/ports.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/guards.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/kernel-path.md", RunsAfter(NO_SERVICES)),
+    ("docs/guides/ports.md", RunsAfter(NO_SERVICES)),
     // These five use the service `web` of the page before.
-    ("docs/balancer.md#stand-alone", RunsAfter(AS_IT_IS)),
-    ("docs/troubleshooting.md", RunsAfter(AS_IT_IS)),
-    ("docs/monitoring.md#cpu-and-memory", RunsAfter(AS_IT_IS)),
-    ("docs/access.md#add-a-viewer", RunsAfter(KEY_OF_ALICE)),
-    ("docs/operation.md", RunsAfter(AS_IT_IS)),
-    ("docs/backups.md", RunsAfter(AS_IT_IS)),
     (
-        "docs/backup-storage.md",
+        "docs/reference/balancer.md#stand-alone",
+        RunsAfter(AS_IT_IS),
+    ),
+    ("docs/guides/troubleshooting.md", RunsAfter(AS_IT_IS)),
+    (
+        "docs/guides/monitoring.md#cpu-and-memory",
+        RunsAfter(AS_IT_IS),
+    ),
+    (
+        "docs/guides/access.md#add-a-viewer",
+        RunsAfter(KEY_OF_ALICE),
+    ),
+    ("docs/guides/operation.md", RunsAfter(AS_IT_IS)),
+    ("docs/guides/backups.md", RunsAfter(AS_IT_IS)),
+    (
+        "docs/reference/backup-storage.md",
         DoesNotRun("begins with tables: `backup_key` of cli/tests/daemons replaces the key"),
     ),
-    ("docs/install.md", RunsAfter(NO_CLUSTER)),
+    ("docs/guides/install.md", RunsAfter(NO_CLUSTER)),
     (
-        "docs/compose.md#sidecars",
+        "docs/guides/compose.md#sidecars",
         DoesNotRun("needs the reader's application: `stacks::sidecar` runs one behind nginx"),
     ),
     (
-        "docs/moving-in.md",
+        "docs/guides/moving-in.md",
         DoesNotRun("needs Docker Swarm: `moving_in` follows the page"),
     ),
     (
-        "docs/selftest.md",
+        "docs/guides/selftest.md",
         DoesNotRun("takes a minute: `selftest` runs it on sound hosts, and with planted faults"),
     ),
     (
-        "docs/notifications.md",
+        "docs/guides/notifications.md",
         DoesNotRun("needs the reader's webhook: `notify` of the daemons' tests has a receiver"),
     ),
     (
-        "docs/images.md",
+        "docs/guides/images.md",
         DoesNotRun("needs an engine on the reader's computer: `from_source` pushes and builds"),
     ),
     (
-        "docs/aws.md",
+        "docs/guides/aws.md",
         DoesNotRun(
             "needs AWS and a published release: `aws::refresh` runs `join --aws` against a fake, and \
              `package::script` runs install.sh",
         ),
     ),
     (
-        "docs/aws/cli.md",
+        "docs/guides/aws-cli.md",
         DoesNotRun("needs AWS: `make test-template` runs it against moto"),
     ),
     (
-        "docs/aws/template.md",
+        "docs/reference/aws-template.md",
         DoesNotRun("needs AWS: `make test-template` applies it to moto"),
     ),
     (
-        "docs/aws/access.md",
+        "docs/guides/aws-access.md",
         DoesNotRun("needs AWS: `aws::laptop` and `aws::deploy` use a fake"),
     ),
     (
-        "docs/aws/tasks.md",
+        "docs/guides/aws-tasks.md",
         DoesNotRun("needs AWS: `aws::roles` and `aws::laptop` use a fake"),
     ),
     (
-        "docs/aws/scaling.md",
+        "docs/guides/aws-scaling.md",
         DoesNotRun("needs AWS: `aws::hosts` uses a fake"),
     ),
     (
-        "docs/jobs.md#scheduled-jobs",
+        "docs/guides/jobs.md#scheduled-jobs",
         DoesNotRun("waits for the night: `stacks::nightly_dump` runs its example every minute"),
     ),
     (
-        "docs/jobs.md",
+        "docs/guides/jobs.md",
         DoesNotRun(
             "needs an application with migrations: `swarm::one_off` runs steps and commands",
         ),
     ),
     (
-        "docs/deployments.md#canary-and-blue-green",
+        "docs/guides/deployments.md#canary-and-blue-green",
         DoesNotRun(
             "needs a version that fails, and traffic: `updates::releases` runs its commands",
         ),
     ),
     (
-        "docs/volume-backups.md#back-up-a-volume",
+        "docs/guides/volume-backups.md#back-up-a-volume",
         DoesNotRun("needs a database: `volume_data` runs its commands with PostgreSQL"),
     ),
     (
-        "docs/dump-commands.md",
+        "docs/reference/dump-commands.md",
         DoesNotRun("needs databases: `recovery` runs both named pairs"),
     ),
     (
-        "docs/emergencies.md",
+        "docs/guides/emergencies.md",
         DoesNotRun("destroys hosts: `recovery` runs each of its sections"),
     ),
     (
-        "docs/reference.md",
+        "docs/reference/nodes.md",
         DoesNotRun("begins with tables: `network::firewalls` opens its ports in ufw and firewalld"),
     ),
     (
-        "docs/commands.md",
+        "docs/reference/commands.md",
         DoesNotRun("is generated: the fast tests compare it with the help, and parse its examples"),
     ),
     (
-        "docs/performance.md",
+        "docs/reference/performance.md",
         DoesNotRun("its commands are benchmarks, which need an idle machine"),
     ),
     (
-        "docs/reliability.md",
+        "docs/reference/reliability.md",
         DoesNotRun("its commands run the tests on hosts"),
     ),
 ];

@@ -1,4 +1,4 @@
-//! docs/moving-in.md, as a reader types it: a stack moves from a real Docker Swarm to swarmlet, back, and forth again.
+//! docs/guides/moving-in.md, as a reader types it: a stack moves from a real Docker Swarm to swarmlet, back, and forth again.
 //!
 //! The old stack has host ports and names without service addresses, because Docker Swarm's balancing needs IPVS.
 
@@ -13,7 +13,7 @@ use swarmlet_integration_tests::{Host, swarmlet_binary, wait_until};
 use crate::cluster::{Cluster, check_refused, script};
 use crate::manual::example::{Step, steps};
 
-const PAGE: &str = include_str!("../../../docs/moving-in.md");
+const PAGE: &str = include_str!("../../../docs/guides/moving-in.md");
 const OLD_STACK: &str = include_str!("moving_in/stack.yaml");
 const ORDER: &str = include_str!("moving_in/order.sh");
 

@@ -1,4 +1,4 @@
-//! The commands of `docs/emergencies.md`, with real databases, a client that keeps writing, and a schedule of one minute
+//! The commands of `docs/guides/emergencies.md`, with real databases, a client that keeps writing, and a schedule of one minute
 //! that keeps one set.
 
 mod client;

@@ -43,7 +43,9 @@ pub enum DeployError {
     Aws(#[from] AwsError),
     #[error("there is no cluster {0} in this account and region: the SSM parameter {parameter} does not exist", parameter = .0.parameter())]
     NoCluster(ClusterName),
-    #[error("the SSM document {DOCUMENT} does not exist: create it as docs/aws.md describes")]
+    #[error(
+        "the SSM document {DOCUMENT} does not exist: create it as docs/guides/aws.md describes"
+    )]
     NoDocument,
     #[error(
         "SSM reaches no manager ({0}): check that the SSM agent runs there, and that their IAM role allows it to connect"

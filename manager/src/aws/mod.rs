@@ -16,7 +16,7 @@ const USER_WAIT: Duration = Duration::from_secs(4);
 pub(crate) fn client(feature: &str) -> Result<(&'static Client, &'static Metadata), Status> {
     Client::of_instance().ok_or_else(|| {
         Status::failed_precondition(format!(
-            "{feature} needs managers that are EC2 instances: see docs/aws.md"
+            "{feature} needs managers that are EC2 instances: see docs/guides/aws.md"
         ))
     })
 }

@@ -85,7 +85,7 @@ fn cut(path: &PathEvidence<'_>, back: Option<&PathEvidence<'_>>) -> Option<Advic
     };
     Some(Advice::new(
         cause,
-        open(path, "swarmlet's ports (docs/reference.md#ports)"),
+        open(path, "swarmlet's ports (docs/reference/nodes.md#ports)"),
     ))
 }
 

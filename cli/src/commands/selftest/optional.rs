@@ -45,7 +45,7 @@ pub(super) async fn kernel_path(stack: &Stack<'_>, tested: &[Site]) -> Vec<Check
         let [source, target] = ends.map(|node| node.description.address);
         let usual = Advice::new(
             "TCP 2373 is closed between these hosts, a device strips TCP options, or the interface has no Ethernet framing, as with WireGuard",
-            format!("open TCP 2373 from {source} to {target}; docs/kernel-path.md lists the other requirements"),
+            format!("open TCP 2373 from {source} to {target}; docs/guides/kernel-path.md lists the other requirements"),
         );
         let is_relevant = |kind: &ProblemKind| matches!(kind, ProblemKind::Impaired(found) if found.duty == Impairment::KERNEL_PATH);
         let known = current_cause(stack, &from.node, is_relevant).await.or(current_cause(stack, &to.node, is_relevant).await);

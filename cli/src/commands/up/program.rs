@@ -104,7 +104,7 @@ pub(super) fn delivery(facts: &Facts, programs: &[Program]) -> Result<Delivery, 
         if !facts.has_systemd {
             return Err(Failure::new(
                 "systemd does not run on this host",
-                "install swarmlet by hand (docs/install.md#without-systemd)",
+                "install swarmlet by hand (docs/guides/install.md#without-systemd)",
             ));
         }
         return fitting

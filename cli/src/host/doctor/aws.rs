@@ -33,7 +33,7 @@ pub(super) async fn look(case: &Case) -> Vec<Finding> {
     findings.push(Finding::warning(
         SUBJECT,
         format!("cannot check the instance: {reason}"),
-        "see docs/aws.md for the IAM policy",
+        "see docs/guides/aws.md for the IAM policy",
     ));
     findings
 }
@@ -59,7 +59,7 @@ pub(super) async fn backups(case: &Case, socket: &Path) -> Option<Vec<Finding>> 
     }
     if matches!(key, Ok(Ok(None) | Err(AwsError::Denied { .. }))) {
         let found = format!("{} is missing or denied", name.key_parameter());
-        let remedy = "store the backup key in this SSM parameter, so that new hosts can restore the cluster (docs/backups.md)";
+        let remedy = "store the backup key in this SSM parameter, so that new hosts can restore the cluster (docs/guides/backups.md)";
         findings.push(Finding::warning("backups", found, remedy).elsewhere());
     }
     Some(findings)

@@ -44,7 +44,7 @@ fn host_role(state: &State, service: &Service) -> Option<Finding> {
     Some(Warning.of(
         "host role",
         format!("these tasks have {way}, so they can use the IAM role of their host: {}", names.join(", ")),
-        "remove this setting, or run the service on hosts with a role for workers (docs/aws.md#security)",
+        "remove this setting, or run the service on hosts with a role for workers (docs/guides/aws.md#security)",
     ))
 }
 

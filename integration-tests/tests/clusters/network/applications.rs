@@ -1,6 +1,6 @@
 //! Applications from Debian's packages, whose parts run on three hosts.
 //!
-//! A user's commands are those of `docs/networks.md`: the tests run its examples as they are.
+//! A user's commands are those of `docs/guides/networks.md`: the tests run its examples as they are.
 
 mod postgresql;
 mod rabbitmq;
@@ -14,7 +14,7 @@ use swarmlet_integration_tests::{measured::within, swarmlet_binary, wait_until};
 
 use crate::cluster::{Cluster, LATER};
 
-const DOCUMENT: &str = include_str!("../../../../docs/networks.md");
+const DOCUMENT: &str = include_str!("../../../../docs/guides/networks.md");
 
 /// On a machine with many other processes, three nodes of RabbitMQ took more than three minutes.
 const SECTION_LIMIT: Duration = Duration::from_secs(300);
@@ -26,7 +26,7 @@ const TAKEOVER_LIMIT: Duration = Duration::from_secs(15);
 fn type_section(cluster: &Cluster, heading: &str, replace: (&str, &str)) -> Result<()> {
     let (_, section) = DOCUMENT
         .split_once(&format!("\n### {heading}\n"))
-        .with_context(|| format!("docs/networks.md has no section {heading}"))?;
+        .with_context(|| format!("docs/guides/networks.md has no section {heading}"))?;
     let block = section.split("```").nth(1).context("no commands")?;
     let commands = block.trim_start_matches("console");
     let commands = commands.replace("\n$ ", "\n").replace(replace.0, replace.1);

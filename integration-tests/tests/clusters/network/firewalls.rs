@@ -1,4 +1,4 @@
-//! Debian's ufw on the first host and firewalld on the second, with the commands of docs/reference.md.
+//! Debian's ufw on the first host and firewalld on the second, with the commands of docs/reference/nodes.md.
 
 use std::path::Path;
 

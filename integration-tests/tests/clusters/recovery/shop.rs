@@ -179,7 +179,7 @@ impl Shop {
 
     /// Types the commands of a section, or those before the first one.
     pub(super) fn follow(&self, anchor: &str) -> Result<()> {
-        let page = fs::read_to_string(format!("{ROOT}/docs/emergencies.md"))?;
+        let page = fs::read_to_string(format!("{ROOT}/docs/guides/emergencies.md"))?;
         let steps = example::steps(match anchor {
             "" => example::before_first_section(&page),
             _ => example::start_of_section(&page, anchor).context("no such section")?,
