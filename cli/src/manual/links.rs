@@ -111,6 +111,22 @@ fn every_page_that_a_file_names_exists() {
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
 
+/// Messages of released programs name these addresses. Each page links to the topic's present place.
+#[test]
+fn the_addresses_that_releases_print_exist() {
+    let addresses = [
+        "aws.md#security",
+        "backups.md",
+        "docker.md",
+        "docker-swarm.md",
+        "install.md#without-systemd",
+        "kernel-path.md",
+    ];
+    for address in addresses {
+        assert_eq!(fault(&root().join("docs"), "", address), None, "{address}");
+    }
+}
+
 #[test]
 fn broken_links_are_found() {
     let page = "\
@@ -142,9 +158,9 @@ fn broken_links_are_found() {
 
 #[test]
 fn pages_are_found_in_source_code() {
-    let text = r#"see docs/aws.md. ("../docs/install.md#settings") docs/*.md https://example.com/docs/aws.md"#;
+    let text = r#"see docs/aws.md. ("../docs/install.md#without-systemd") docs/*.md https://example.com/docs/aws.md"#;
     assert_eq!(
         named_pages(text),
-        ["docs/aws.md", "docs/install.md#settings"]
+        ["docs/aws.md", "docs/install.md#without-systemd"]
     );
 }

@@ -30,6 +30,7 @@ const A_DOCKERFILE: &str = r"printf 'FROM nginx\nCOPY compose.yaml /\n' >Dockerf
 const NO_SERVICES: &str = "swarmlet service ls --quiet | xargs swarmlet service rm";
 const KEY_OF_ALICE: &str = "cp key.pub alice.pub";
 const NO_CLUSTER: &str = "swarmlet down --yes";
+const ONLY_A_LINK: Example = DoesNotRun("keeps an address that released programs print");
 
 /// Every page, in the order in which the examples run. An entry with an anchor means the example of that section.
 const PAGES: &[(&str, Example)] = &[
@@ -167,6 +168,12 @@ const PAGES: &[(&str, Example)] = &[
         "docs/reference/reliability.md",
         DoesNotRun("its commands run the tests on hosts"),
     ),
+    ("docs/aws.md", ONLY_A_LINK),
+    ("docs/backups.md", ONLY_A_LINK),
+    ("docs/docker.md", ONLY_A_LINK),
+    ("docs/docker-swarm.md", ONLY_A_LINK),
+    ("docs/install.md", ONLY_A_LINK),
+    ("docs/kernel-path.md", ONLY_A_LINK),
 ];
 
 /// The Markdown files below a directory, by their paths from the root of the repository.
