@@ -19,13 +19,11 @@
 use std::{
     io,
     net::{IpAddr, SocketAddr},
-    os::fd::{AsFd, OwnedFd},
+    os::fd::AsFd,
 };
 
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, getpeername, getsockname,
-    netlink, recv, send, socket_with,
-};
+use rustix::net::{getpeername, getsockname};
+use swarmlet_netlink::{ACK, Netlink, attribute, number};
 
 use crate::connection::Finding;
 
@@ -33,25 +31,23 @@ use crate::connection::Finding;
 /// transit, and one may be lost.
 const UNANSWERED_LIMIT: u8 = 3;
 
-// linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h
-const REQUEST_LEN: u32 = 16 + 56;
+// linux/sock_diag.h, linux/inet_diag.h
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const NLM_F_REQUEST: u16 = 1;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const INET_DIAG_INFO: u16 = 2;
 const ALL_STATES: u32 = u32::MAX;
 const NO_COOKIE: [u8; 8] = [0xff; 8];
-/// Bytes of the reply before its attributes: two headers.
-const ANSWER_HEADERS_LEN: usize = 16 + 72;
+/// Bytes of the reply before its attributes: `struct inet_diag_msg`.
+const REPLY_HEADER_LEN: usize = 72;
 /// Offset of the write queue's length in the reply.
-const WRITE_QUEUE_AT: usize = 16 + 4 + 48 + 8;
+const WRITE_QUEUE_AT: usize = 4 + 48 + 8;
 
 /// Queries the kernel. The netlink socket is opened with the first query.
 #[derive(Debug, Default)]
 pub struct TcpInfoReader {
-    netlink: Option<OwnedFd>,
+    netlink: Option<Netlink>,
 }
 
 /// The kernel's state of one socket.
@@ -89,32 +85,23 @@ impl TcpInfoReader {
         let request = request(local, SocketAddr::try_from(peer)?);
         let netlink = match &self.netlink {
             Some(netlink) => netlink,
-            None => self.netlink.insert(socket_with(
-                AddressFamily::NETLINK,
-                SocketType::DGRAM,
-                SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
-                Some(netlink::SOCK_DIAG),
-            )?),
+            None => self.netlink.insert(Netlink::socket_diagnosis()?),
         };
-        // The kernel replies before this call returns.
-        send(netlink, &request, SendFlags::empty())?;
-        let mut answer = [0; 4096];
-        let (len, _) = recv(netlink, &mut answer, RecvFlags::empty())?;
-        TcpInfo::read(&answer[..len]).ok_or_else(|| io::Error::other("no such socket"))
+        let mut found = netlink.query(SOCK_DIAG_BY_FAMILY, ACK, &request, TcpInfo::read)?;
+        found
+            .pop()
+            .ok_or_else(|| io::Error::other("no such socket"))
     }
 }
 
 impl TcpInfo {
     fn read(answer: &[u8]) -> Option<Self> {
-        if u16_at(answer, 4)? != SOCK_DIAG_BY_FAMILY {
-            return None;
-        }
-        let info = attribute(answer.get(ANSWER_HEADERS_LEN..)?, INET_DIAG_INFO)?;
+        let info = attribute(answer.get(REPLY_HEADER_LEN..)?, INET_DIAG_INFO)?;
         // struct tcp_info: state, ca_state, retransmits, probes, ...
         Some(Self {
-            outstanding: u32_at(answer, WRITE_QUEUE_AT)?,
+            outstanding: number(answer, WRITE_QUEUE_AT)?,
             unanswered: (*info.get(2)?).max(*info.get(3)?),
-            last_ack_ms: u32_at(info, 56)?,
+            last_ack_ms: number(info, 56)?,
         })
     }
 
@@ -129,15 +116,10 @@ impl TcpInfo {
     }
 }
 
-/// Builds a `nlmsghdr` and an `inet_diag_req_v2`.
+/// Builds an `inet_diag_req_v2`.
 fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     let family = if local.is_ipv4() { AF_INET } else { AF_INET6 };
-    let mut bytes = Vec::with_capacity(REQUEST_LEN as usize);
-    bytes.extend(REQUEST_LEN.to_ne_bytes());
-    bytes.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    bytes.extend(NLM_F_REQUEST.to_ne_bytes());
-    bytes.extend([0; 8]); // sequence and port: there is one question at a time
-    bytes.extend([family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0]);
+    let mut bytes = vec![family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0];
     bytes.extend(ALL_STATES.to_ne_bytes());
     bytes.extend(local.port().to_be_bytes());
     bytes.extend(peer.port().to_be_bytes());
@@ -165,29 +147,6 @@ fn scope(address: SocketAddr) -> u32 {
         SocketAddr::V4(_) => 0,
         SocketAddr::V6(address) => address.scope_id(),
     }
-}
-
-/// The value of the first attribute of this type.
-fn attribute(mut bytes: &[u8], wanted: u16) -> Option<&[u8]> {
-    loop {
-        let len = usize::from(u16_at(bytes, 0)?);
-        let kind = u16_at(bytes, 2)?;
-        let value = bytes.get(4..len)?;
-        if kind == wanted {
-            return Some(value);
-        }
-        bytes = bytes.get(len.next_multiple_of(4)..)?;
-    }
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    let field = bytes.get(at..at + 2)?.try_into().ok()?;
-    Some(u16::from_ne_bytes(field))
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    let field = bytes.get(at..at + 4)?.try_into().ok()?;
-    Some(u32::from_ne_bytes(field))
 }
 
 #[cfg(test)]
@@ -279,9 +238,6 @@ mod tests {
         for len in 0..200 {
             assert_eq!(TcpInfo::read(&vec![0; len]), None);
             assert_eq!(TcpInfo::read(&vec![0xff; len]), None);
-            let mut answer = vec![0; len.max(6)];
-            answer[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-            assert_eq!(TcpInfo::read(&answer), None);
         }
     }
 }

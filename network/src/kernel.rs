@@ -8,8 +8,8 @@
 mod arp;
 mod firewall;
 mod inventory;
-mod netlink;
 mod object;
+mod routing;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -32,8 +32,8 @@ use tokio::sync::oneshot;
 use self::firewall::Firewall;
 pub use self::firewall::drops_forwarded_packets;
 use self::inventory::Inventory;
-use self::netlink::Netlink;
 use self::object::{Object, TABLE, objects};
+use self::routing::RoutingTables;
 
 /// Connections stall for this long at most when another program has removed a rule.
 const RESTORE_EVERY: Duration = Duration::from_secs(1);
@@ -178,13 +178,13 @@ impl Kernel {
         };
         arp::check_host()?;
         let steering = Steering::attach(file_system)?;
-        let netlink = Netlink::open().map_err(KernelError::system("open a netlink socket"))?;
-        let objects = netlink
+        let tables = RoutingTables::open().map_err(KernelError::system("open a netlink socket"))?;
+        let objects = tables
             .list()
             .map_err(KernelError::system("list routes and rules"))?;
         let owner = Owner {
             steering,
-            netlink,
+            tables,
             inventory: Inventory::new(objects),
             has_ranges: false,
             has_ports: false,
@@ -296,7 +296,7 @@ enum Change {
 /// while the engine creates many interfaces.
 struct Owner {
     steering: Steering,
-    netlink: Netlink,
+    tables: RoutingTables,
     inventory: Inventory,
     /// Whether this process has set the ranges.
     has_ranges: bool,
@@ -405,14 +405,14 @@ impl Owner {
     fn retain(&mut self, wanted: &BTreeSet<Object>) -> Result<(), KernelError> {
         self.inventory.retain(wanted);
         self.inventory.remove_outdated(|object| {
-            let removed = self.netlink.remove(object);
+            let removed = self.tables.remove(object);
             removed.map_err(KernelError::system(format_args!("remove {object}")))
         })
     }
 
     /// Returns whether the object was missing.
     fn create(&self, object: &Object) -> Result<bool, KernelError> {
-        self.netlink
+        self.tables
             .create(object)
             .map_err(KernelError::system(format_args!("create {object}")))
     }
@@ -444,8 +444,8 @@ impl Owner {
 ///
 /// If a part cannot be listed, usually because only root may do this.
 pub fn installed(file_system: &Path) -> Result<Vec<String>, KernelError> {
-    let objects = Netlink::open()
-        .and_then(|netlink| netlink.list())
+    let objects = RoutingTables::open()
+        .and_then(|tables| tables.list())
         .map_err(KernelError::system("list routes and rules"))?;
     let rules = firewall::installed().map_err(KernelError::system("list the rules of iptables"))?;
     let programs = Steering::pinned(file_system)?;

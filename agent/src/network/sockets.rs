@@ -8,31 +8,20 @@ use std::collections::BTreeSet;
 use std::fs::{File, read_dir, read_link};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::thread;
 
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with,
-};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use swarmlet_netlink::{DUMP, Netlink, number};
 
 use crate::task_use;
 
-// linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h, net/tcp_states.h
-const HEADER_LEN: usize = 16;
-const REQUEST_LEN: u32 = 16 + 56;
+// linux/sock_diag.h, linux/inet_diag.h, net/tcp_states.h
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const NLM_F_REQUEST: u16 = 0x1;
-const NLM_F_DUMP: u16 = 0x300;
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const TCP_LISTEN: u32 = 10;
-
-/// The kernel sends at most this much at a time.
-const ANSWER_LEN: usize = 32 * 1024;
 
 /// Limits the search for a task's sockets. Programs open their listening sockets first.
 const MAX_DESCRIPTORS: usize = 256;
@@ -47,7 +36,7 @@ pub(crate) struct Socket {
 /// The listening sockets in the network namespace of a process.
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    netlink: OwnedFd,
+    netlink: Netlink,
 }
 
 impl Sockets {
@@ -66,9 +55,7 @@ impl Sockets {
     ///
     /// If the kernel does not support the query.
     pub(super) fn of_host() -> io::Result<Self> {
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let protocol = Some(netlink::SOCK_DIAG);
-        let netlink = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, protocol)?;
+        let netlink = Netlink::socket_diagnosis()?;
         Ok(Self { netlink })
     }
 
@@ -80,21 +67,14 @@ impl Sockets {
     pub(crate) fn listening(&self) -> io::Result<Vec<Socket>> {
         let mut sockets = Vec::new();
         for family in [AF_INET, AF_INET6] {
-            self.list(family, &mut sockets)?;
+            sockets.extend(self.netlink.query(
+                SOCK_DIAG_BY_FAMILY,
+                DUMP,
+                &request(family),
+                socket,
+            )?);
         }
         Ok(sockets)
-    }
-
-    fn list(&self, family: u8, sockets: &mut Vec<Socket>) -> io::Result<()> {
-        send(&self.netlink, &request(family), SendFlags::empty())?;
-        let mut answer = vec![0; ANSWER_LEN];
-        loop {
-            // The kernel answers before `send` and `recv` return, so this never waits.
-            let (len, _) = recv(&self.netlink, &mut answer[..], RecvFlags::empty())?;
-            if read(&answer[..len], sockets)? {
-                return Ok(());
-            }
-        }
     }
 }
 
@@ -171,39 +151,12 @@ fn local_of_line(line: &str) -> Option<(IpAddr, u16)> {
     Some((address, u16::from_str_radix(port, 16).ok()?))
 }
 
-/// Builds a `nlmsghdr` and an `inet_diag_req_v2` for all listening TCP sockets.
+/// Builds an `inet_diag_req_v2` for all listening TCP sockets.
 fn request(family: u8) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(REQUEST_LEN as usize);
-    bytes.extend(REQUEST_LEN.to_ne_bytes());
-    bytes.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    bytes.extend((NLM_F_REQUEST | NLM_F_DUMP).to_ne_bytes());
-    bytes.extend([0; 8]); // sequence and port: one request at a time
-    bytes.extend([family, IPPROTO_TCP, 0, 0]);
+    let mut bytes = vec![family, IPPROTO_TCP, 0, 0];
     bytes.extend((1_u32 << TCP_LISTEN).to_ne_bytes());
     bytes.extend([0; 48]); // no particular socket
     bytes
-}
-
-/// Adds the sockets of an answer. Returns whether it was the last answer.
-fn read(mut answer: &[u8], sockets: &mut Vec<Socket>) -> io::Result<bool> {
-    let short = || io::Error::from(io::ErrorKind::UnexpectedEof);
-    while !answer.is_empty() {
-        let header = answer.first_chunk::<HEADER_LEN>().ok_or_else(short)?;
-        let [a, b, c, d, kind, more, ..] = *header;
-        let len = u32::from_ne_bytes([a, b, c, d]) as usize;
-        let body = answer.get(HEADER_LEN..len).ok_or_else(short)?;
-        match u16::from_ne_bytes([kind, more]) {
-            NLMSG_DONE => return Ok(true),
-            NLMSG_ERROR => {
-                let code = body.first_chunk().ok_or_else(short)?;
-                return Err(io::Error::from_raw_os_error(-i32::from_ne_bytes(*code)));
-            }
-            _ => sockets.push(socket(body).ok_or_else(short)?),
-        }
-        // Messages begin at multiples of four bytes.
-        answer = answer.get(len.next_multiple_of(4)..).unwrap_or_default();
-    }
-    Ok(false)
 }
 
 /// Reads an `inet_diag_msg`.
@@ -216,7 +169,7 @@ fn socket(message: &[u8]) -> Option<Socket> {
     };
     Some(Socket {
         address: SocketAddr::new(address, port),
-        inode: u32::from_ne_bytes(*message.get(68..)?.first_chunk()?),
+        inode: number(message, 68)?,
     })
 }
 
@@ -239,19 +192,6 @@ mod tests {
         let own = held_by(std::process::id(), &sockets);
         assert!(own.contains(&loopback.local_addr().unwrap()), "{own:?}");
         assert_eq!(held_by(u32::MAX, &sockets), []);
-    }
-
-    #[test]
-    fn a_cut_off_answer_is_an_error() {
-        let mut message = request(AF_INET);
-        // An answer is 16 bytes longer than a request.
-        message.extend([0; 16]);
-        message[..4].copy_from_slice(&(REQUEST_LEN + 16).to_ne_bytes());
-        let mut sockets = Vec::new();
-        assert!(!read(&message, &mut sockets).unwrap());
-        message.pop();
-        assert!(read(&message, &mut sockets).is_err());
-        assert!(read(&message[..7], &mut sockets).is_err());
     }
 
     #[tokio::test]

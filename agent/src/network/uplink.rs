@@ -5,23 +5,17 @@
 
 use std::{fs, io};
 
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with,
-};
+use swarmlet_netlink::{ACK, Netlink, encode, number_attribute};
 
 /// The engine's default.
 const ETHERNET_MTU: u32 = 1500;
 
-// linux/netlink.h, linux/rtnetlink.h, linux/if_link.h
-const NLM_F_REQUEST: u16 = 1;
-const RTM_NEWLINK: u16 = 16;
+// linux/rtnetlink.h, linux/if_link.h
 const RTM_GETLINK: u16 = 18;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
-/// `struct nlmsghdr` and `struct ifinfomsg`.
-const HEADERS_LEN: usize = 32;
-/// The description of an interface has one or two kilobytes.
-const ANSWER_LEN: usize = 32 * 1024;
+/// `struct ifinfomsg`.
+const LINK_HEADER_LEN: usize = 16;
 
 /// The smallest MTU among the interfaces of default routes; `None` if none is below the engine's default.
 ///
@@ -47,38 +41,13 @@ fn uplinks(routes: &str) -> impl Iterator<Item = &str> {
 
 /// Asks by netlink, because `/sys/class/net` may show another network namespace.
 fn mtu(interface: &str) -> io::Result<u32> {
-    let name_len = 4 + interface.len() + 1;
-    let len = HEADERS_LEN + name_len.next_multiple_of(4);
-    let mut request = (len as u32).to_ne_bytes().to_vec();
-    request.extend(RTM_GETLINK.to_ne_bytes());
-    request.extend(NLM_F_REQUEST.to_ne_bytes());
-    request.resize(HEADERS_LEN, 0);
-    request.extend((name_len as u16).to_ne_bytes());
-    request.extend(IFLA_IFNAME.to_ne_bytes());
-    request.extend(interface.as_bytes());
-    request.resize(len, 0);
-
-    // No protocol means NETLINK_ROUTE. The kernel answers before `send` returns.
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-    send(&socket, &request, SendFlags::empty())?;
-    let mut answer = vec![0; ANSWER_LEN];
-    let (len, _) = recv(&socket, &mut answer[..], RecvFlags::empty())?;
-    mtu_in(&answer[..len])
+    let name = encode(IFLA_IFNAME, &[interface.as_bytes(), &[0]].concat());
+    let request = [&[0; LINK_HEADER_LEN], &name[..]].concat();
+    let parse = |link: &[u8]| number_attribute(link.get(LINK_HEADER_LEN..)?, IFLA_MTU);
+    let mtus = Netlink::route()?.query(RTM_GETLINK, ACK, &request, parse);
+    mtus.ok()
+        .and_then(|mtus| mtus.first().copied())
         .ok_or_else(|| io::Error::other(format!("the kernel reports no MTU for {interface}")))
-}
-
-fn mtu_in(answer: &[u8]) -> Option<u32> {
-    let number = |at: usize| Some(u16::from_ne_bytes(*answer.get(at..)?.first_chunk()?));
-    if number(4)? != RTM_NEWLINK {
-        return None;
-    }
-    // Each attribute has its length, its kind, and its value.
-    let mut at = HEADERS_LEN;
-    while number(at + 2)? != IFLA_MTU {
-        at += usize::from(number(at)?).max(4).next_multiple_of(4);
-    }
-    Some(u32::from_ne_bytes(*answer.get(at + 4..)?.first_chunk()?))
 }
 
 #[cfg(test)]

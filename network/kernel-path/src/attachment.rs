@@ -6,8 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use rustix::io::Errno;
-
-use crate::netlink::{
+use swarmlet_netlink::{
     CREATE, DUMP, EXCLUSIVE, Netlink, attribute, encode, number, number_attribute,
 };
 
@@ -35,8 +34,8 @@ const NUMBER: u32 = crate::PORT as u32;
 const INFO: u32 = NUMBER << 16 | ETH_P_IP.to_be() as u32;
 
 /// The id of the program in the device's filter.
-pub(crate) fn attached(netlink: &mut Netlink, device: u32) -> io::Result<Option<u32>> {
-    let programs = netlink.ask(
+pub(crate) fn attached(netlink: &Netlink, device: u32) -> io::Result<Option<u32>> {
+    let programs = netlink.query(
         RTM_GETTFILTER,
         DUMP,
         &header(device, 0, INGRESS, INFO),
@@ -51,17 +50,13 @@ pub(crate) fn attached(netlink: &mut Netlink, device: u32) -> io::Result<Option<
 }
 
 /// Adds the filter, or replaces its program between two packets.
-pub(crate) fn attach(
-    netlink: &mut Netlink,
-    device: u32,
-    program: BorrowedFd<'_>,
-) -> io::Result<()> {
+pub(crate) fn attach(netlink: &Netlink, device: u32, program: BorrowedFd<'_>) -> io::Result<()> {
     add(netlink, device, filter(device, INGRESS, INFO), program)
 }
 
 /// Runs `work` while a program gets the frames of one protocol that leave the device.
 pub(crate) fn at_egress(
-    netlink: &mut Netlink,
+    netlink: &Netlink,
     (device, protocol): (u32, u16),
     program: BorrowedFd<'_>,
     work: impl FnOnce() -> io::Result<()>,
@@ -71,12 +66,7 @@ pub(crate) fn at_egress(
     work().and(netlink.command(RTM_DELTFILTER, 0, &filter))
 }
 
-fn add(
-    netlink: &mut Netlink,
-    device: u32,
-    filter: Vec<u8>,
-    program: BorrowedFd<'_>,
-) -> io::Result<()> {
+fn add(netlink: &Netlink, device: u32, filter: Vec<u8>, program: BorrowedFd<'_>) -> io::Result<()> {
     let qdisc = [
         header(device, CLSACT_HANDLE, CLSACT_PARENT, 0),
         encode(TCA_KIND, b"clsact\0"),
@@ -96,7 +86,7 @@ fn add(
 }
 
 /// Leaves the qdisc, which other programs may use.
-pub(crate) fn detach(netlink: &mut Netlink, device: u32) -> io::Result<()> {
+pub(crate) fn detach(netlink: &Netlink, device: u32) -> io::Result<()> {
     netlink.command(RTM_DELTFILTER, 0, &filter(device, INGRESS, INFO))
 }
 

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
+use swarmlet_netlink::Netlink;
+
 use crate::host::Host;
 use crate::layout::Ticks;
 use crate::links::{self, Link, LinkAddress};
-use crate::netlink::Netlink;
 use crate::segment::{Injector, SYN, Segment};
 use crate::{FrontAddress, Plan};
 
@@ -69,7 +70,7 @@ impl Firewall {
     pub(crate) fn check(
         &mut self,
         host: &Host,
-        netlink: &mut Netlink,
+        netlink: &Netlink,
         injector: &mut Injector,
     ) -> io::Result<()> {
         let is_due = self.checked_at.is_none_or(|at| at.elapsed() >= EVERY);
@@ -136,7 +137,7 @@ fn neighbour(own: &LinkAddress, host: &Host, turn: u8) -> Option<Ipv4Addr> {
 
 fn arrives(
     injector: &mut Injector,
-    netlink: &mut Netlink,
+    netlink: &Netlink,
     link: &Link,
     client: Ipv4Addr,
     to: SocketAddrV4,

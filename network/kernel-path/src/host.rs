@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 
+use swarmlet_netlink::Netlink;
+
 use crate::links::{self, Link, LinkAddress, Route};
-use crate::netlink::Netlink;
 use crate::{FrontAddress, Network, Plan};
 
 /// The IP and TCP headers, which the MTU counts and the MSS does not.
@@ -80,7 +81,7 @@ impl Needs {
 }
 
 impl Host {
-    pub(crate) fn survey(netlink: &mut Netlink, needs: &Needs) -> io::Result<Self> {
+    pub(crate) fn survey(netlink: &Netlink, needs: &Needs) -> io::Result<Self> {
         let links = links::links(netlink)?;
         let mut facts = Facts {
             links: links.iter().map(|link| (link.index, *link)).collect(),

@@ -91,7 +91,6 @@ mod layout;
 mod links;
 mod liveness;
 mod map;
-mod netlink;
 mod path;
 mod peers;
 mod pins;

@@ -3,8 +3,9 @@
 use std::io;
 use std::net::Ipv4Addr;
 
+use swarmlet_netlink::{ACK, DUMP, Netlink, attribute, encode, number, number_attribute, records};
+
 use crate::Network;
-use crate::netlink::{ACK, DUMP, Netlink, attribute, encode, number, number_attribute, records};
 
 // linux/rtnetlink.h, if_link.h, if_addr.h, if_arp.h and if.h
 const RTM_GETLINK: u16 = 18;
@@ -75,9 +76,9 @@ impl LinkAddress {
     }
 }
 
-pub(crate) fn links(netlink: &mut Netlink) -> io::Result<Vec<Link>> {
+pub(crate) fn links(netlink: &Netlink) -> io::Result<Vec<Link>> {
     let mask = encode(IFLA_EXT_MASK, &RTEXT_FILTER_SKIP_STATS.to_ne_bytes());
-    netlink.ask(
+    netlink.query(
         RTM_GETLINK,
         DUMP,
         &[&[0; 16], &mask[..]].concat(),
@@ -86,15 +87,12 @@ pub(crate) fn links(netlink: &mut Netlink) -> io::Result<Vec<Link>> {
 }
 
 /// The IPv4 addresses of this namespace, or of another one.
-pub(crate) fn addresses(
-    netlink: &mut Netlink,
-    namespace: Option<u32>,
-) -> io::Result<Vec<LinkAddress>> {
+pub(crate) fn addresses(netlink: &Netlink, namespace: Option<u32>) -> io::Result<Vec<LinkAddress>> {
     let mut request = vec![AF_INET, 0, 0, 0, 0, 0, 0, 0];
     if let Some(namespace) = namespace {
         request.extend(encode(IFA_TARGET_NETNSID, &namespace.to_ne_bytes()));
     }
-    netlink.ask(RTM_GETADDR, DUMP, &request, |body| {
+    netlink.query(RTM_GETADDR, DUMP, &request, |body| {
         Some(LinkAddress {
             device: number(body, 4)?,
             ip: ip_attribute(body.get(8..)?, IFA_LOCAL)?,
@@ -104,17 +102,17 @@ pub(crate) fn addresses(
 }
 
 /// Those of all tables: a second network card often has its default route in another table.
-pub(crate) fn default_routes(netlink: &mut Netlink) -> io::Result<Vec<Route>> {
-    netlink.ask(RTM_GETROUTE, DUMP, &route_header(0), |body| {
+pub(crate) fn default_routes(netlink: &Netlink) -> io::Result<Vec<Route>> {
+    netlink.query(RTM_GETROUTE, DUMP, &route_header(0), |body| {
         parse_route(body).filter(|_| body[1] == 0)
     })
 }
 
 /// `None` if the address is unreachable, or is one of this host.
-pub(crate) fn route_to(netlink: &mut Netlink, ip: Ipv4Addr) -> Option<Route> {
+pub(crate) fn route_to(netlink: &Netlink, ip: Ipv4Addr) -> Option<Route> {
     let request = [&route_header(32), &encode(RTA_DST, &ip.octets())[..]].concat();
     netlink
-        .ask(RTM_GETROUTE, ACK, &request, parse_route)
+        .query(RTM_GETROUTE, ACK, &request, parse_route)
         .ok()?
         .pop()
 }

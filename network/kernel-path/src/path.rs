@@ -6,13 +6,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
+use swarmlet_netlink::Netlink;
+
 use crate::capacity::{Capacity, SMALL_PLAN};
 use crate::census::{Census, Snapshot};
 use crate::firewall::Firewall;
 use crate::host::{Host, Needs};
 use crate::label::{front_number, target_number};
 use crate::layout::Counter;
-use crate::netlink::Netlink;
 use crate::peers::Peers;
 use crate::pins::{self, Pins};
 use crate::program::{self, Program};
@@ -20,7 +21,8 @@ use crate::store::Store;
 use crate::sweep::{self, World};
 use crate::tables::Tables;
 use crate::{
-    FrontReport, KernelPathError, PeerReport, Plan, Report, TargetReport, Totals, attachment, links,
+    FrontReport, KernelPathError, PeerReport, Plan, Report, TargetReport, Totals, attachment,
+    links, system,
 };
 
 /// A filter that another program has removed is back after this time.
@@ -86,7 +88,7 @@ impl KernelPath {
     pub fn start(file_system: &Path, capacity: Capacity) -> Result<Self, KernelPathError> {
         let peers =
             Peers::new().map_err(KernelPathError::system("open a raw socket for probes"))?;
-        let (mut netlink, pins) = locate(file_system)?;
+        let (netlink, pins) = locate(file_system)?;
         pins::mount_file_system(file_system)
             .map_err(KernelPathError::system("mount the BPF file system"))?;
         let is_first = !pins.own().exists();
@@ -99,7 +101,7 @@ impl KernelPath {
         })?;
         let store = Store::new(&mut object).map_err(KernelPathError::system("read the maps"))?;
         program
-            .take_over(&mut netlink)
+            .take_over(&netlink)
             .map_err(KernelPathError::system("replace the attached program"))?;
         pins.remove_others().map_err(KernelPathError::system(
             "remove the maps of another version",
@@ -179,9 +181,9 @@ impl KernelPath {
         }
         self.peers.is_quiet = self.active_at.elapsed() > QUIET;
         let followed = self.follow_plan();
-        let checked =
-            self.firewall
-                .check(&self.host, &mut self.netlink, &mut self.program.injector);
+        let checked = self
+            .firewall
+            .check(&self.host, &self.netlink, &mut self.program.injector);
         let began = Instant::now();
         if began >= self.next_sweep {
             let swept = self.sweep();
@@ -258,7 +260,7 @@ impl KernelPath {
     /// # Errors
     /// Something could not be removed.
     pub fn remove(file_system: &Path) -> Result<(), KernelPathError> {
-        let (mut netlink, pins) = match locate(file_system) {
+        let (netlink, pins) = match locate(file_system) {
             // Before Linux 5.14, a namespace has no cookie, and so no program.
             Err(KernelPathError::System { source, .. })
                 if source.raw_os_error() == Some(libc::ENOPROTOOPT) =>
@@ -267,7 +269,7 @@ impl KernelPath {
             }
             located => located?,
         };
-        program::detach_everywhere(&mut netlink)
+        program::detach_everywhere(&netlink)
             .map_err(KernelPathError::system("detach the program"))?;
         pins.remove_all()
             .map_err(KernelPathError::system("remove the maps"))
@@ -309,7 +311,7 @@ impl KernelPath {
             .tallies
             .extend(&tallies.into_iter().collect())
             .map_err(failed())?;
-        program.take_over(&mut self.netlink).map_err(failed())?;
+        program.take_over(&self.netlink).map_err(failed())?;
         (self.program, self.store) = (program, store);
         Ok(())
     }
@@ -355,11 +357,11 @@ impl KernelPath {
     fn survey(&mut self) -> Result<(), KernelPathError> {
         let began = Instant::now();
         self.next_survey = began + SURVEY_EVERY;
-        let mut host = Host::survey(&mut self.netlink, &self.needs)
+        let mut host = Host::survey(&self.netlink, &self.needs)
             .map_err(KernelPathError::system("list the network devices"))?;
         let mut result = Ok(());
         for device in host.used() {
-            if let Err(error) = self.program.ensure_on(&mut self.netlink, device) {
+            if let Err(error) = self.program.ensure_on(&self.netlink, device) {
                 host.give_up(device);
                 if !attachment::is_gone(&error) {
                     result = Err(KernelPathError::system(&format!(
@@ -397,7 +399,7 @@ impl KernelPath {
         let links = if snapshot.flows.is_empty() {
             Vec::new()
         } else {
-            links::links(&mut self.netlink)?
+            links::links(&self.netlink)?
         };
         let world = World {
             devices: &links.iter().map(|link| (link.index, *link)).collect(),
@@ -409,7 +411,7 @@ impl KernelPath {
                 .unwrap_or_default(),
         };
         let frames = sweep::sweep(&mut self.store, &snapshot, &world)?;
-        if let Err(error) = self.program.injector.inject(&mut self.netlink, &frames) {
+        if let Err(error) = self.program.injector.inject(&self.netlink, &frames) {
             tracing::warn!(%error, "cannot send the keepalives and resets of the kernel path");
         }
         if snapshot
@@ -449,9 +451,8 @@ impl KernelPath {
         used.extend(openings.flat_map(|(key, it)| [key.device, it.to.device]));
         used.extend(snapshot.flows.iter().map(|(key, _)| key.device));
         for &device in self.store.uplinks.written().keys() {
-            if !used.contains(&device) && attachment::attached(&mut self.netlink, device)?.is_some()
-            {
-                attachment::detach(&mut self.netlink, device)?;
+            if !used.contains(&device) && attachment::attached(&self.netlink, device)?.is_some() {
+                attachment::detach(&self.netlink, device)?;
             }
         }
         self.store.uplinks.retain(|device, _| used.contains(device))
@@ -478,7 +479,8 @@ impl fmt::Debug for KernelPath {
 }
 
 fn locate(file_system: &Path) -> Result<(Netlink, Pins), KernelPathError> {
-    let netlink = Netlink::open().map_err(KernelPathError::system("open a netlink socket"))?;
+    let netlink =
+        system::strict_netlink().map_err(KernelPathError::system("open a netlink socket"))?;
     let pins = Pins::locate(file_system, &netlink).map_err(KernelPathError::system(
         "identify the network namespace; the kernel path needs Linux 6.1 or later",
     ))?;

@@ -5,14 +5,16 @@
 
 use std::fs;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::statfs;
 use rustix::mount::{MountFlags, mount};
+use swarmlet_netlink::Netlink;
 
 use crate::layout::VERSION;
-use crate::netlink::Netlink;
+use crate::system;
 
 /// `f_type` of a BPF file system: linux/magic.h.
 const BPF_FS_MAGIC: u32 = 0xcafe_4a11;
@@ -27,7 +29,7 @@ impl Pins {
         let inode = fs::metadata("/proc/thread-self/ns/net")?.ino();
         Ok(Self {
             all: file_system.join(format!("swarmlet-path-{inode}")),
-            cookie: netlink.namespace_cookie()?,
+            cookie: system::namespace_cookie(netlink.as_fd())?,
         })
     }
 

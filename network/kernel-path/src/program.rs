@@ -8,7 +8,8 @@ use std::path::Path;
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
 
-use crate::netlink::Netlink;
+use swarmlet_netlink::Netlink;
+
 use crate::segment::Injector;
 use crate::{Capacity, KernelPathError, attachment, links, system};
 
@@ -35,7 +36,7 @@ impl Program {
         })
     }
 
-    pub(crate) fn ensure_on(&self, netlink: &mut Netlink, device: u32) -> io::Result<()> {
+    pub(crate) fn ensure_on(&self, netlink: &Netlink, device: u32) -> io::Result<()> {
         if attachment::attached(netlink, device)? == Some(self.id) {
             return Ok(());
         }
@@ -43,20 +44,20 @@ impl Program {
     }
 
     /// Replaces the program of an earlier process on all devices.
-    pub(crate) fn take_over(&self, netlink: &mut Netlink) -> io::Result<()> {
+    pub(crate) fn take_over(&self, netlink: &Netlink) -> io::Result<()> {
         for_each_filter(netlink, |netlink, device| {
             attachment::attach(netlink, device, self.descriptor.as_fd())
         })
     }
 }
 
-pub(crate) fn detach_everywhere(netlink: &mut Netlink) -> io::Result<()> {
+pub(crate) fn detach_everywhere(netlink: &Netlink) -> io::Result<()> {
     for_each_filter(netlink, attachment::detach)
 }
 
 fn for_each_filter(
-    netlink: &mut Netlink,
-    act: impl Fn(&mut Netlink, u32) -> io::Result<()>,
+    netlink: &Netlink,
+    act: impl Fn(&Netlink, u32) -> io::Result<()>,
 ) -> io::Result<()> {
     for link in links::links(netlink)? {
         if attachment::attached(netlink, link.index)?.is_some() {

@@ -6,8 +6,9 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use socket2::{Domain, Socket, Type};
 
+use swarmlet_netlink::Netlink;
+
 use crate::links::Link;
-use crate::netlink::Netlink;
 use crate::{attachment, system};
 
 pub(crate) const SYN: u8 = 2;
@@ -85,7 +86,7 @@ impl Injector {
         }
     }
 
-    pub(crate) fn inject(&mut self, netlink: &mut Netlink, frames: &[Vec<u8>]) -> io::Result<()> {
+    pub(crate) fn inject(&mut self, netlink: &Netlink, frames: &[Vec<u8>]) -> io::Result<()> {
         if frames.is_empty() {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use aya::Pod;
 use aya::maps::{HashMap, IterableMap, MapData};
 use rustix::thread::{MembarrierCommand, membarrier};
+use swarmlet_netlink::Netlink;
 
 // linux/bpf.h, asm-generic/socket.h and linux/netlink.h
 const MAP_LOOKUP_BATCH: c_int = 24;
@@ -137,13 +138,15 @@ pub(crate) fn namespace_cookie(socket: BorrowedFd<'_>) -> io::Result<u64> {
     checked(result).map(|()| cookie)
 }
 
-/// Without this, the kernel ignores the attributes of a request for a list.
-pub(crate) fn check_strictly(netlink: BorrowedFd<'_>) -> io::Result<()> {
+/// A socket for routes with strict checks. Without them, the kernel ignores the attributes of a request for a list.
+pub(crate) fn strict_netlink() -> io::Result<Netlink> {
+    let netlink = Netlink::route()?;
     let on: c_int = 1;
-    let (socket, value) = (netlink.as_raw_fd(), (&raw const on).cast());
+    let (socket, value) = (netlink.as_fd().as_raw_fd(), (&raw const on).cast());
     let len = size_of::<c_int>() as libc::socklen_t;
     // SAFETY: `value` is readable for `len` bytes.
-    checked(unsafe { libc::setsockopt(socket, SOL_NETLINK, NETLINK_GET_STRICT_CHK, value, len) })
+    checked(unsafe { libc::setsockopt(socket, SOL_NETLINK, NETLINK_GET_STRICT_CHK, value, len) })?;
+    Ok(netlink)
 }
 
 /// Returns when the program has finished all packets that it is handling now.

@@ -8,11 +8,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 20] = [
+const ALLOWED: [(&str, &[&str]); 21] = [
     ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
     ("lib/archive", &[]),
+    ("lib/netlink", &[]),
     ("lib/http-client", &[]),
     ("lib/aws/fake", &[]),
     ("lib/aws", &["core", "http-client", "aws-fake"]),
@@ -24,12 +25,14 @@ const ALLOWED: [(&str, &[&str]); 20] = [
     ("lib/builder", &["core", "proto"]),
     (
         "agent",
-        &["core", "archive", "proto", "registry", "aws", "builder"],
+        &[
+            "core", "archive", "proto", "registry", "aws", "builder", "netlink",
+        ],
     ),
-    ("lb", &[]),
+    ("lb", &["netlink"]),
     ("network/bpf", &[]),
-    ("network/kernel-path", &[]),
-    ("network", &["core", "proto", "lb", "bpf"]),
+    ("network/kernel-path", &["netlink"]),
+    ("network", &["core", "proto", "lb", "bpf", "netlink"]),
     (
         "daemon",
         &[
