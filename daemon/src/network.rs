@@ -447,10 +447,11 @@ impl Owner {
             && let Some(tcp) = self.relays.socket(CONTAINERS_TCP)
             && let Some(udp) = self.relays.socket(CONTAINERS_UDP)
         {
-            kernel.steer(tcp.try_clone()?, udp.try_clone()?).await?;
+            // First, because `steer` detaches the program of an earlier release, which serves these ports until then.
             if let Some(unlisted) = self.relays.socket(CONTAINERS_UNLISTED) {
                 kernel.steer_unlisted(unlisted.try_clone()?).await?;
             }
+            kernel.steer(tcp.try_clone()?, udp.try_clone()?).await?;
             self.steered = pid;
         }
         kernel.check().await?;
