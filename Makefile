@@ -108,8 +108,8 @@ mutants: ## Makes small changes to the code and lists those that no test notices
 		$(if $(FILE),--workspace --file $(FILE),--package swarmlet-$(PACKAGE) --sharding round-robin --shard $(SHARD)) \
 		-- $(if $(filter lb lb/%,$(PACKAGE) $(FILE)),--lib)
 
-kernel-program: ## Compiles the BPF object of the kernel path after a change of its C source; needs clang-14 and libbpf-dev.
-	network/kernel-path/program/build
+kernel-program: ## Compiles the BPF objects after a change of their C sources; needs clang-14 and libbpf-dev.
+	network/compile-bpf
 
 generate: ## Generates the code of the messages, docs/reference/commands.md and the man pages again, after a change of a .proto file, a setting or a flag.
 	UPDATE_GOLDEN=1 $(CARGO) test --locked -p swarmlet-codegen

@@ -8,7 +8,7 @@
 //!
 //! Where to start reading:
 //!
-//! * `program`: the decision for each connection.
+//! * `program/steer.c`: the decision for each connection.
 //! * [`Steering`]: attaches the program and fills its maps.
 //! * [`connection_attempts`]: the packets that open connections, to refuse some of them.
 //! * [`receive`]: datagrams with their destinations.
@@ -18,6 +18,8 @@ mod address;
 mod attempts;
 mod datagrams;
 mod error;
+mod layout;
+mod loader;
 mod program;
 mod steering;
 mod syscall;
@@ -26,4 +28,6 @@ pub use address::{CREDENTIALS, Open, Protocol, Range};
 pub use attempts::{ATTEMPT_LEN, connection_attempts};
 pub use datagrams::{Datagram, receive, report_destinations};
 pub use error::BpfError;
+pub use loader::{verifier_reason, with_loader};
+pub use program::map_error;
 pub use steering::{FILE_SYSTEM, Steering};

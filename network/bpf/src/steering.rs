@@ -2,39 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use aya::maps::{HashMap, MapData, MapError};
 use rustix::fs::statfs;
 use rustix::mount::{MountFlags, mount};
 
 use crate::BpfError;
 use crate::address::{Open, Protocol, Range};
 use crate::attempts::admit_only_loopback;
-use crate::program::{
-    THIS_HOST, UNLISTED_SOCKET, address_key, assemble, open_key, range_key, socket_key,
-};
-use crate::syscall::{self, Kind, Map};
+use crate::layout::{THIS_HOST, UNLISTED_SOCKET, address_key, open_key, range_key, socket_key};
+use crate::program::{LINK, OPEN, Program, RANGES, SOCKETS, map_error, pinned_map, version};
+use crate::syscall;
 
 /// Where systemd mounts the BPF file system.
 pub const FILE_SYSTEM: &str = "/sys/fs/bpf";
 
-/// Networks with a bridge on this host, and the addresses of the host in them.
-const MAX_RANGES: u32 = 4096;
-/// 10,000 tasks with 25 open ports each. The kernel reserves 16 bytes for each.
-const MAX_OPEN: u32 = 1 << 18;
-
 /// `f_type` of a BPF file system: linux/magic.h.
 const BPF_FS_MAGIC: u32 = 0xcafe_4a11;
-
-const LINK: &str = "link";
-const RANGES: &str = "ranges";
-const OPEN: &str = "open";
-const SOCKETS: &str = "sockets";
 
 /// The program that is attached to this network namespace.
 ///
@@ -46,7 +36,7 @@ pub struct Steering {
     pins: PathBuf,
     ranges: Mirror<8, 4>,
     open: Mirror<8, 1>,
-    sockets: Map<4, 8>,
+    sockets: Mutex<HashMap<MapData, u32, u64>>,
 }
 
 impl Steering {
@@ -56,7 +46,7 @@ impl Steering {
     ///
     /// The reason that the container network cannot run on this host.
     pub fn check() -> Result<(), BpfError> {
-        Maps::create()?.load().map(|_| ())
+        Program::load().map(drop)
     }
 
     /// The pins of the programs that are attached to this network namespace.
@@ -91,26 +81,27 @@ impl Steering {
         let network = own_namespace()?;
         let pins = file_system.join(directory_of(&network)?);
         let own = pins.join(version());
-        let maps = if is_attached(&own) {
-            Maps::open(&own).map_err(BpfError::system("open the pinned maps"))?
-        } else {
+        if !is_attached(&own) {
             // Left by a process that ended in the middle of this function, or by a network
             // namespace that had the same number.
             remove(&own)?;
-            let maps = Maps::create()?;
-            let link = syscall::attach(&maps.load()?, network.as_fd()).map_err(
-                BpfError::system("attach the program to the network namespace"),
-            )?;
-            maps.pin(&own, &link)
+            let mut program = Program::load()?;
+            let link = program.attach(&network).map_err(BpfError::system(
+                "attach the program to the network namespace",
+            ))?;
+            program
+                .pin(&own, link)
                 .map_err(BpfError::system("pin the program"))?;
-            maps
+        }
+        let open = || {
+            Ok(Self {
+                pins,
+                ranges: Mirror::read(&own.join(RANGES))?,
+                open: Mirror::read(&own.join(OPEN))?,
+                sockets: Mutex::new(pinned_map(&own.join(SOCKETS))?),
+            })
         };
-        Ok(Self {
-            pins,
-            ranges: Mirror::read(maps.ranges)?,
-            open: Mirror::read(maps.open)?,
-            sockets: maps.sockets,
-        })
+        open().map_err(BpfError::system("read the maps of the container network"))
     }
 
     /// Sets the ranges of this host's networks, and the addresses of the host itself in them:
@@ -165,14 +156,19 @@ impl Steering {
     pub fn set_unlisted_socket(&self, socket: BorrowedFd<'_>) -> Result<(), BpfError> {
         admit_only_loopback(socket)
             .map_err(BpfError::system("filter connections to unlisted ports"))?;
-        self.assign(UNLISTED_SOCKET.to_ne_bytes(), socket)
+        self.assign(UNLISTED_SOCKET, socket)
     }
 
-    fn assign(&self, key: [u8; 4], socket: BorrowedFd<'_>) -> Result<(), BpfError> {
+    fn assign(&self, key: u32, socket: BorrowedFd<'_>) -> Result<(), BpfError> {
         let descriptor = u64::from(socket.as_raw_fd().cast_unsigned());
-        self.sockets
-            .set(&key, &descriptor.to_ne_bytes())
+        self.sockets()
+            .insert(key, descriptor, 0)
+            .map_err(map_error)
             .map_err(BpfError::system("steer connections to the relay"))
+    }
+
+    fn sockets(&self) -> MutexGuard<'_, HashMap<MapData, u32, u64>> {
+        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the protocol has a socket that is still open.
@@ -181,12 +177,15 @@ impl Steering {
     ///
     /// If the kernel does not tell.
     pub fn has_socket(&self, protocol: Protocol) -> Result<bool, BpfError> {
-        self.sockets
-            .get(&socket_key(protocol))
-            .map(|socket| socket.is_some())
-            .map_err(BpfError::system(
-                "read the sockets of the container networks",
-            ))
+        let socket = self.sockets().get(&socket_key(protocol), 0);
+        match socket {
+            Ok(_) => Ok(true),
+            Err(MapError::KeyNotFound) => Ok(false),
+            Err(error) => Err(map_error(error)),
+        }
+        .map_err(BpfError::system(
+            "read the sockets of the container networks",
+        ))
     }
 
     /// Detaches programs of other versions from this network namespace.
@@ -219,91 +218,18 @@ impl Steering {
     }
 }
 
-/// What the program reads.
-struct Maps {
-    ranges: Map<8, 4>,
-    open: Map<8, 1>,
-    sockets: Map<4, 8>,
-}
-
-impl Maps {
-    fn create() -> Result<Self, BpfError> {
-        let create = || {
-            Ok(Self {
-                ranges: Map::create(Kind::LongestPrefix, "swarmlet_ranges", MAX_RANGES)?,
-                open: Map::create(Kind::Hash, "swarmlet_open", MAX_OPEN)?,
-                sockets: Map::create(Kind::Sockets, "swarmlet_socks", 3)?,
-            })
-        };
-        create().map_err(BpfError::system("create the maps of the container network"))
-    }
-
-    fn open(pins: &Path) -> io::Result<Self> {
-        Ok(Self {
-            ranges: Map::open(&pins.join(RANGES))?,
-            open: Map::open(&pins.join(OPEN))?,
-            sockets: Map::open(&pins.join(SOCKETS))?,
-        })
-    }
-
-    fn load(&self) -> Result<OwnedFd, BpfError> {
-        let code = assemble(
-            self.ranges.descriptor().as_raw_fd(),
-            self.open.descriptor().as_raw_fd(),
-            self.sockets.descriptor().as_raw_fd(),
-        );
-        syscall::load(&code, "swarmlet_steer").map_err(|(source, log)| {
-            let release = rustix::system::uname()
-                .release()
-                .to_string_lossy()
-                .into_owned();
-            match source.kind() {
-                io::ErrorKind::PermissionDenied if log.is_empty() => BpfError::Forbidden(source),
-                // By the error and not by the release alone: distributions add newer parts to old
-                // kernels.
-                io::ErrorKind::InvalidInput if log.is_empty() && is_before_5_9(&release) => {
-                    BpfError::TooOld { release }
-                }
-                _ => BpfError::Refused {
-                    reason: log.lines().last().unwrap_or("no explanation").to_owned(),
-                    source,
-                },
-            }
-        })
-    }
-
-    /// The link comes last: it says that everything is complete.
-    fn pin(&self, pins: &Path, link: &OwnedFd) -> io::Result<()> {
-        fs::create_dir_all(pins)?;
-        syscall::pin(self.ranges.descriptor(), &pins.join(RANGES))?;
-        syscall::pin(self.open.descriptor(), &pins.join(OPEN))?;
-        syscall::pin(self.sockets.descriptor(), &pins.join(SOCKETS))?;
-        syscall::pin(link, &pins.join(LINK))
-    }
-}
-
 /// A map, and what it contains. Its only writer is this process: reading a large map takes a
 /// system call for each entry.
 #[derive(Debug)]
 struct Mirror<const KEY: usize, const VALUE: usize> {
-    map: Map<KEY, VALUE>,
+    map: HashMap<MapData, [u8; KEY], [u8; VALUE]>,
     entries: BTreeMap<[u8; KEY], [u8; VALUE]>,
 }
 
 impl<const KEY: usize, const VALUE: usize> Mirror<KEY, VALUE> {
-    fn read(map: Map<KEY, VALUE>) -> Result<Self, BpfError> {
-        let read = || {
-            let mut entries = BTreeMap::new();
-            let mut key = None;
-            while let Some(next) = map.next_key(key.as_ref())? {
-                if let Some(value) = map.get(&next)? {
-                    entries.insert(next, value);
-                }
-                key = Some(next);
-            }
-            Ok(entries)
-        };
-        let entries = read().map_err(BpfError::system("read the maps of the container network"))?;
+    fn read(pin: &Path) -> io::Result<Self> {
+        let map = pinned_map(pin)?;
+        let entries = map.iter().collect::<Result<_, _>>().map_err(map_error)?;
         Ok(Self { map, entries })
     }
 
@@ -312,13 +238,13 @@ impl<const KEY: usize, const VALUE: usize> Mirror<KEY, VALUE> {
         // before its network, and as long: it would be taken for a container's in between.
         for (key, value) in wanted.iter().rev() {
             if self.entries.get(key) != Some(value) {
-                self.map.set(key, value)?;
+                self.map.insert(key, value, 0).map_err(map_error)?;
                 self.entries.insert(*key, *value);
             }
         }
         let old: Vec<_> = self.entries.keys().copied().collect();
         for key in old.iter().filter(|key| !wanted.contains_key(*key)) {
-            self.map.remove(key)?;
+            existing(self.map.remove(key).map_err(map_error))?;
             self.entries.remove(key);
         }
         Ok(())
@@ -336,14 +262,6 @@ fn directory_of(network: &File) -> Result<String, BpfError> {
         .metadata()
         .map_err(BpfError::system("identify the network namespace"))?;
     Ok(format!("swarmlet-{}", metadata.ino()))
-}
-
-/// Identifies the program and the layout of its maps. A release with another program does not
-/// continue with the maps of this one.
-fn version() -> String {
-    let mut hasher = DefaultHasher::new();
-    (assemble(0, 1, 2), MAX_RANGES, MAX_OPEN).hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
 }
 
 /// Whether a pinned link is in force. The kernel detaches it when its network namespace vanishes,
@@ -383,26 +301,4 @@ fn mount_file_system(path: &Path) -> Result<(), BpfError> {
     }
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("bpf", path, "bpf", flags, Some(c"mode=700")).map_err(failed)
-}
-
-fn is_before_5_9(release: &str) -> bool {
-    let mut numbers = release
-        .split(|c: char| !c.is_ascii_digit())
-        .map(|number| number.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < (5, 9)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn releases_are_compared_by_number() {
-        for old in ["4.19.0-26-amd64", "5.8.18", "5.4.0-1103-aws"] {
-            assert!(is_before_5_9(old), "{old}");
-        }
-        for new in ["5.9.0", "5.10.0-32-cloud-amd64", "6.1", "10.0.1"] {
-            assert!(!is_before_5_9(new), "{new}");
-        }
-    }
 }

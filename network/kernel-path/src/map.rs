@@ -5,6 +5,7 @@ use std::io;
 
 use aya::maps::{HashMap, IterableMap as _, MapData, MapError};
 use aya::{Ebpf, Pod};
+use swarmlet_bpf::map_error;
 
 use crate::system;
 
@@ -26,24 +27,24 @@ impl<K: Pod + Default, V: Pod + Default> Map<K, V> {
     pub(crate) fn get(&self, key: &K) -> io::Result<Option<V>> {
         match self.0.get(key, 0) {
             Err(MapError::KeyNotFound) => Ok(None),
-            result => result.map(Some).map_err(to_io),
+            result => result.map(Some).map_err(map_error),
         }
     }
 
     pub(crate) fn set(&mut self, key: &K, value: &V) -> io::Result<()> {
-        self.0.insert(key, value, 0).map_err(to_io)
+        self.0.insert(key, value, 0).map_err(map_error)
     }
 
     /// Returns whether the key was there.
     pub(crate) fn remove(&mut self, key: &K) -> io::Result<bool> {
-        match self.0.remove(key).map_err(to_io) {
+        match self.0.remove(key).map_err(map_error) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             result => result.map(|()| true),
         }
     }
 
     pub(crate) fn max_entries(&self) -> io::Result<u32> {
-        Ok(self.0.map().info().map_err(to_io)?.max_entries())
+        Ok(self.0.map().info().map_err(map_error)?.max_entries())
     }
 
     pub(crate) fn entries(&self) -> io::Result<Vec<(K, V)>> {
@@ -110,12 +111,5 @@ impl<K: Pod + Default + Ord, V: Pod + Default + Eq> Mirror<K, V> {
     pub(crate) fn replace(&mut self, wanted: &BTreeMap<K, V>) -> io::Result<()> {
         self.retain(|key, _| wanted.contains_key(key))?;
         self.extend(wanted)
-    }
-}
-
-pub(crate) fn to_io(error: MapError) -> io::Error {
-    match error {
-        MapError::SyscallError(error) => error.io_error,
-        error => io::Error::other(error),
     }
 }

@@ -8,10 +8,11 @@ use std::path::Path;
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader, include_bytes_aligned};
 
+use swarmlet_bpf::{verifier_reason, with_loader};
 use swarmlet_netlink::Netlink;
 
 use crate::segment::Injector;
-use crate::{Capacity, KernelPathError, attachment, links, system};
+use crate::{Capacity, KernelPathError, attachment, links};
 
 const NAME: &str = "swarmlet_path";
 
@@ -24,9 +25,7 @@ pub(crate) struct Program {
 impl Program {
     /// Uses the maps that are pinned in the directory, and creates the missing ones there. The object has the maps.
     pub(crate) fn load(pins: &Path, capacity: Capacity) -> Result<(Self, Ebpf), KernelPathError> {
-        let loaded = load(pins, capacity);
-        // aya always parses the kernel's BTF, which has several megabytes.
-        system::release_free_memory();
+        let loaded = with_loader(|loader| load(loader, pins, capacity));
         loaded.map_err(|source| KernelPathError::Load {
             release: rustix::system::uname()
                 .release()
@@ -70,14 +69,15 @@ fn for_each_filter(
     Ok(())
 }
 
-fn load(pins: &Path, capacity: Capacity) -> Result<(Program, Ebpf), Box<dyn Error + Send + Sync>> {
-    let mut loader = EbpfLoader::new();
+fn load(
+    mut loader: EbpfLoader<'_>,
+    pins: &Path,
+    capacity: Capacity,
+) -> Result<(Program, Ebpf), Box<dyn Error + Send + Sync>> {
     for (name, entries) in capacity.reduced() {
         loader.map_max_entries(name, entries);
     }
     let mut object = loader
-        // The program reads no structure of the kernel.
-        .btf(None)
         .default_map_pin_directory(pins)
         .load(include_bytes_aligned!("../program/forward.o"))?;
     let (descriptor, id) = load_one(&mut object, NAME)?;
@@ -103,7 +103,9 @@ fn load_one(object: &mut Ebpf, name: &str) -> Result<(OwnedFd, u32), Box<dyn Err
             io_error,
             verifier_log,
         }) => {
-            return Err(format!("{io_error}: {}", reason(&verifier_log.to_string())).into());
+            return Err(
+                format!("{io_error}: {}", verifier_reason(&verifier_log.to_string())).into(),
+            );
         }
         result => result?,
     }
@@ -111,14 +113,6 @@ fn load_one(object: &mut Ebpf, name: &str) -> Result<(OwnedFd, u32), Box<dyn Err
         program.fd()?.as_fd().try_clone_to_owned()?,
         program.info()?.id(),
     ))
-}
-
-/// The verifier's log has thousands of lines, and ends with the reason and with statistics.
-fn reason(log: &str) -> &str {
-    let statistics = ["processed ", "stack depth", "verification time"];
-    let is_reason =
-        |line: &&str| !line.is_empty() && !statistics.iter().any(|start| line.starts_with(start));
-    log.lines().rfind(is_reason).unwrap_or("no explanation")
 }
 
 #[cfg(test)]
@@ -138,19 +132,17 @@ mod tests {
     }
 
     #[test]
-    fn the_object_was_compiled_from_these_sources() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("program");
-        let mut actual = Vec::new();
-        for entry in fs::read_dir(&directory).unwrap() {
-            let name = entry.unwrap().file_name().into_string().unwrap();
-            if name == "build" || [".c", ".h", ".o"].iter().any(|end| name.ends_with(end)) {
-                actual.push(format!(
-                    "{}  {name}",
-                    sha256(&fs::read(directory.join(&name)).unwrap())
-                ));
-            }
+    fn the_objects_were_compiled_from_these_sources() {
+        let network = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let mut names = vec!["compile-bpf".to_owned()];
+        for directory in ["bpf/program", "kernel-path/program"] {
+            let entries = fs::read_dir(network.join(directory)).unwrap();
+            let files = entries.map(|entry| entry.unwrap().file_name());
+            names.extend(files.map(|file| format!("{directory}/{}", file.display())));
         }
-        let mut recorded: Vec<_> = include_str!("../program/SHA256SUMS").lines().collect();
+        let line = |name| format!("{}  {name}", sha256(&fs::read(network.join(name)).unwrap()));
+        let mut actual: Vec<_> = names.iter().map(line).collect();
+        let mut recorded: Vec<_> = include_str!("../../bpf.sha256").lines().collect();
         actual.sort();
         recorded.sort_unstable();
         assert_eq!(actual, recorded, "run `make kernel-program`");
@@ -167,11 +159,5 @@ mod tests {
             (1, "0ce943bbdb3f1c6e"),
             "if pinned maps of the last release no longer fit, raise layout::VERSION; then record the hash here"
         );
-    }
-
-    #[test]
-    fn the_reason_is_the_last_line_before_the_statistics() {
-        let log = "7: (85) call 163\nunknown func 163\nverification time 9 usec\nstack depth 8\nprocessed 7 insns\n\n";
-        assert_eq!(reason(log), "unknown func 163");
     }
 }

@@ -6,12 +6,13 @@ use std::io;
 
 use aya::Ebpf;
 use aya::maps::{MapData, PerCpuArray};
+use swarmlet_bpf::map_error;
 
 use crate::layout::{
     Address, Answer, Container, Counter, Ejection, EjectionKey, Flow, Front, Ip, Label, Opening,
     Peer, Prefix, Settings, Tally, Tuple, Turn, TurnKey,
 };
-use crate::map::{Map, Mirror, to_io};
+use crate::map::{Map, Mirror};
 use crate::system;
 use crate::tables::Tables;
 
@@ -61,7 +62,7 @@ impl Store {
             closed: Map::new(object, "closed")?,
             openings: Map::new(object, "openings")?,
             ejections: Map::new(object, "ejections")?,
-            counters: PerCpuArray::try_from(counters).map_err(to_io)?,
+            counters: PerCpuArray::try_from(counters).map_err(map_error)?,
             empty_at: Cell::default(),
         })
     }
@@ -102,7 +103,7 @@ impl Store {
         Ok(self
             .counters
             .get(&(counter as u32), 0)
-            .map_err(to_io)?
+            .map_err(map_error)?
             .iter()
             .sum())
     }

@@ -77,15 +77,6 @@ pub(crate) fn entries<K: Pod + Default, V: Pod + Default>(
     }
 }
 
-/// Returns the allocator's free pages to the kernel.
-pub(crate) fn release_free_memory() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: The call has no preconditions, and takes the allocator's locks.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
 /// Sends a frame through a packet socket. Filters of the device see `protocol` instead of the frame's type.
 pub(crate) fn send_frame(
     socket: BorrowedFd<'_>,

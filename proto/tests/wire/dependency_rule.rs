@@ -31,7 +31,7 @@ const ALLOWED: [(&str, &[&str]); 21] = [
     ),
     ("lb", &["netlink"]),
     ("network/bpf", &[]),
-    ("network/kernel-path", &["netlink"]),
+    ("network/kernel-path", &["bpf", "netlink"]),
     ("network", &["core", "proto", "lb", "bpf", "netlink"]),
     (
         "daemon",
