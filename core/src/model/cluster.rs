@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::host_scaling::{HostScaling, ScaleHosts};
 use super::id::{ClusterId, NodeId};
 use super::invalid::{InvalidSpec, invalid};

@@ -13,7 +13,6 @@ mod backup_schedule;
 mod calendar;
 mod certificate;
 mod check;
-mod cidr;
 mod cluster;
 mod container;
 mod container_files;
@@ -93,7 +92,6 @@ pub use certificate::{
     AcmeAccount, AcmeAuthority, AcmeFailure, AcmeOrder, Certificate, IssuedCertificate,
 };
 pub use check::{Check, InvalidProbe, Probe};
-pub use cidr::{Cidr, InvalidCidr, is_public};
 pub use cluster::{AwsTrust, BackupKey, Cluster, ClusterSpec, JoinSecret, Leader, RootCa};
 pub use container::{ContainerSpec, HealthCheck, HealthTest, RegistryAuth, Sidecar, TaskSpec};
 pub use dependency::{Condition, Dependency};
@@ -167,6 +165,7 @@ pub use stored_image::{
     Blob, BlobCopy, Digest, ImageChange, ImageContent, ImageVariant, InvalidDigest, SavedBlobs,
     StackBuild, StoredImage,
 };
+pub use swarmlet_primitives::{Cidr, InvalidCidr, is_public};
 pub use task::{
     ContainerStatus, Draining, RestartHistory, SidecarStatus, Task, TaskPort, TaskState, TaskStatus,
 };

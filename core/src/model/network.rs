@@ -1,12 +1,12 @@
 //! Networks of containers, and the addresses in them.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::forward::Forward;
 use super::id::NetworkId;
 use super::time::{Timestamp, Version};
@@ -195,59 +195,15 @@ impl NoAddress {
     }
 }
 
-impl Cidr {
-    /// The first address and the number of addresses of an IPv4 block; `None` for IPv6.
-    #[must_use]
-    pub fn ipv4_block(&self) -> Option<(u32, u32)> {
-        let IpAddr::V4(address) = self.address() else {
-            return None;
-        };
-        let host_bits = 32 - u32::from(self.prefix());
-        let size = 1u32.checked_shl(host_bits).unwrap_or(u32::MAX);
-        Some((address.to_bits() & !size.wrapping_sub(1), size))
-    }
-
-    /// Whether two blocks have an address in common.
-    #[must_use]
-    pub fn overlaps(&self, other: &Self) -> bool {
-        self.contains(other.address()) || other.contains(self.address())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn blocks_that_overlap() {
-        let check = |one: &str, other: &str, expected: bool| {
-            let (one, other): (Cidr, Cidr) = (one.parse().unwrap(), other.parse().unwrap());
-            assert_eq!(one.overlaps(&other), expected, "{one} and {other}");
-            assert_eq!(other.overlaps(&one), expected, "{other} and {one}");
-        };
-        check("10.0.0.0/8", "10.5.0.0/16", true);
-        check("10.5.0.0/16", "10.5.255.0/24", true);
-        check("10.5.0.0/16", "10.6.0.0/16", false);
-        check("0.0.0.0/0", "10.6.0.0/16", true);
-        check("::/0", "10.6.0.0/16", false);
-    }
 
     #[test]
     fn a_pool_holds_at_least_one_network() {
         let fits = |text: &str| Network::fits_in(text.parse().unwrap());
         let pools = ["10.208.0.0/12", "10.5.0.0/20", "10.5.0.0/21", "fd00::/8"];
         assert_eq!(pools.map(fits), [true, true, false, false]);
-    }
-
-    #[test]
-    fn the_addresses_of_a_block() {
-        let block = |text: &str| text.parse::<Cidr>().unwrap().ipv4_block();
-        let base = Ipv4Addr::new(10, 5, 0, 0).to_bits();
-        assert_eq!(block("10.5.0.0/24"), Some((base, 256)));
-        assert_eq!(block("10.5.0.9/24"), Some((base, 256)));
-        assert_eq!(block("10.5.0.0/32"), Some((base, 1)));
-        assert_eq!(block("0.0.0.0/0"), Some((0, u32::MAX)));
-        assert_eq!(block("fd00::/64"), None);
     }
 
     #[test]

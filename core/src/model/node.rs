@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::id::NodeId;
 use super::lifecycle::Lifecycle;
 use super::ports::{PortMode, PortSpec, Protocol};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::Serialize;
 use serde::ser::SerializeMap;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::node::Platform;
 use super::settings::Strategy;
 

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::forward::Forward;
 use super::route::PortRoute;
 use super::route_option::RouteOption;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::id::FileId;
 use super::invalid::{InvalidSpec, invalid};
 use super::route_option::RouteOption;

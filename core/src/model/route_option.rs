@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::cidr::Cidr;
+use super::Cidr;
 use super::route::PortRoute;
 use super::tls::PortTls;
 

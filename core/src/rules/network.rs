@@ -22,7 +22,7 @@ pub(crate) fn free_subnet(state: &State, name: &str) -> Option<Cidr> {
     let step = 1 << (32 - prefix.max(pool.prefix()));
     let blocks = (0..size / step).map(|index| Ipv4Addr::from_bits(base + index * step));
     blocks
-        .map(|address| Cidr::new(address.into(), prefix.max(pool.prefix())))
+        .filter_map(|address| Cidr::new(address.into(), prefix.max(pool.prefix())))
         .find(|subnet| overlap(state, subnet).is_none())
 }
 

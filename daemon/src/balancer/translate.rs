@@ -8,8 +8,8 @@ use swarmlet_agent::{RoutedListener, RoutedTable, SinkReport};
 use swarmlet_core::endpoints::{ListenAddress, Passwords, Redirect, ServerCertificate};
 use swarmlet_core::guards;
 use swarmlet_core::model::{
-    Cidr, Forward, LbPolicy, OutlierReason, PortOptions, PortProblem, PortRoute, Protocol,
-    ProxyProtocol, RouteOption, TaskId,
+    Forward, LbPolicy, OutlierReason, PortOptions, PortProblem, PortRoute, Protocol, ProxyProtocol,
+    RouteOption, TaskId,
 };
 use swarmlet_kernel_path::Key;
 use swarmlet_lb::proxy;
@@ -94,7 +94,7 @@ fn listener(
         outlier_detection: listener.outlier_detection,
         expects_endpoint: listener.expects_endpoint,
         opens_on_request: listener.opens_on_request,
-        accept_proxy: accept_proxy.iter().map(network).collect(),
+        accept_proxy: accept_proxy.to_vec(),
         endpoints: endpoints.collect(),
         tls: tls.as_ref().map(|tls| table::Tls {
             names: tls.names.clone(),
@@ -123,7 +123,7 @@ fn route(route: &PortRoute, passwords: &[Passwords]) -> table::Route {
         hosts: route.hosts.clone(),
         path: route.prefix().to_owned(),
         strip_path: route.strip_path,
-        trust_proxy: route.trust_proxy.iter().map(network).collect(),
+        trust_proxy: route.trust_proxy.clone(),
         response_timeout_ms: timeout.and_then(|it| it.as_millis().try_into().ok()),
         redirect_to: route.option(RouteOption::REDIRECT_TO).map(str::to_owned),
         allow: route.option(RouteOption::ALLOW).map(networks),
@@ -196,11 +196,6 @@ fn listen_address(listen: ListenAddress) -> table::ListenAddress {
         },
         ip: listen.ip,
     }
-}
-
-fn network(network: &Cidr) -> swarmlet_lb::network::Network {
-    swarmlet_lb::network::Network::new(network.address(), network.prefix())
-        .expect("a network of the model has no more bits than its address")
 }
 
 fn outlier((id, reason): &(String, status::OutlierReason)) -> Option<(TaskId, OutlierReason)> {

@@ -8,8 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A crate's folder and the crates of the workspace that it may depend on.
-const ALLOWED: [(&str, &[&str]); 21] = [
-    ("core", &[]),
+const ALLOWED: [(&str, &[&str]); 22] = [
+    ("lib/primitives", &[]),
+    ("core", &["primitives"]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
     ("lib/archive", &[]),
@@ -29,7 +30,7 @@ const ALLOWED: [(&str, &[&str]); 21] = [
             "core", "archive", "proto", "registry", "aws", "builder", "netlink",
         ],
     ),
-    ("lb", &["netlink"]),
+    ("lb", &["netlink", "primitives"]),
     ("network/bpf", &[]),
     ("network/kernel-path", &["bpf", "netlink"]),
     ("network", &["core", "proto", "lb", "bpf", "netlink"]),

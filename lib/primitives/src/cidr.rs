@@ -4,10 +4,11 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A network such as `10.0.0.0/8`. A single address is a network with one member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct Cidr {
     /// An address in the network.
     address: IpAddr,
@@ -21,10 +22,11 @@ pub struct Cidr {
 pub struct InvalidCidr(pub String);
 
 impl Cidr {
-    /// A block of addresses; `prefix` must not be greater than the number of bits of an address.
+    /// Creates a network. Returns `None` if the prefix is longer than the address.
     #[must_use]
-    pub(crate) fn new(address: IpAddr, prefix: u8) -> Self {
-        Self { address, prefix }
+    pub fn new(address: IpAddr, prefix: u8) -> Option<Self> {
+        let (_, width) = bits(address);
+        (u32::from(prefix) <= width).then_some(Self { address, prefix })
     }
 
     /// An address in the network.
@@ -39,9 +41,30 @@ impl Cidr {
         self.prefix
     }
 
-    /// Whether the network contains an address. It never contains addresses of the other IP version.
+    /// Whether the network contains an address. An IPv4-mapped IPv6 address counts as IPv4.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
+        self.shares_prefix(address.to_canonical())
+    }
+
+    /// The first address and the number of addresses of an IPv4 block; `None` for IPv6.
+    #[must_use]
+    pub fn ipv4_block(&self) -> Option<(u32, u32)> {
+        let IpAddr::V4(address) = self.address() else {
+            return None;
+        };
+        let host_bits = 32 - u32::from(self.prefix());
+        let size = 1u32.checked_shl(host_bits).unwrap_or(u32::MAX);
+        Some((address.to_bits() & !size.wrapping_sub(1), size))
+    }
+
+    /// Whether two blocks have an address in common.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.shares_prefix(other.address()) || other.shares_prefix(self.address())
+    }
+
+    fn shares_prefix(&self, address: IpAddr) -> bool {
         let (ours, width) = bits(self.address);
         let (theirs, other_width) = bits(address);
         // `checked_shr` fails for a shift by the whole width, which means that no bits are compared.
@@ -76,10 +99,7 @@ impl FromStr for Cidr {
             }
             Some(_) => return Err(invalid()),
         };
-        if prefix > longest {
-            return Err(invalid());
-        }
-        Ok(Self { address, prefix })
+        Self::new(address, prefix).ok_or_else(invalid)
     }
 }
 
@@ -89,9 +109,17 @@ impl fmt::Display for Cidr {
     }
 }
 
-impl Serialize for Cidr {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+impl TryFrom<String> for Cidr {
+    type Error = InvalidCidr;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<Cidr> for String {
+    fn from(network: Cidr) -> Self {
+        network.to_string()
     }
 }
 
@@ -108,7 +136,34 @@ pub fn is_public(address: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
+
+    #[test]
+    fn blocks_that_overlap() {
+        let check = |one: &str, other: &str, expected: bool| {
+            let (one, other): (Cidr, Cidr) = (one.parse().unwrap(), other.parse().unwrap());
+            assert_eq!(one.overlaps(&other), expected, "{one} and {other}");
+            assert_eq!(other.overlaps(&one), expected, "{other} and {one}");
+        };
+        check("10.0.0.0/8", "10.5.0.0/16", true);
+        check("10.5.0.0/16", "10.5.255.0/24", true);
+        check("10.5.0.0/16", "10.6.0.0/16", false);
+        check("0.0.0.0/0", "10.6.0.0/16", true);
+        check("::/0", "10.6.0.0/16", false);
+    }
+
+    #[test]
+    fn the_addresses_of_a_block() {
+        let block = |text: &str| text.parse::<Cidr>().unwrap().ipv4_block();
+        let base = Ipv4Addr::new(10, 5, 0, 0).to_bits();
+        assert_eq!(block("10.5.0.0/24"), Some((base, 256)));
+        assert_eq!(block("10.5.0.9/24"), Some((base, 256)));
+        assert_eq!(block("10.5.0.0/32"), Some((base, 1)));
+        assert_eq!(block("0.0.0.0/0"), Some((0, u32::MAX)));
+        assert_eq!(block("fd00::/64"), None);
+    }
 
     #[test]
     fn texts_that_are_networks_and_texts_that_are_not() {
@@ -122,6 +177,9 @@ mod tests {
             assert_eq!(network.to_string(), shown);
             assert_eq!(format!("{}/{}", network.address(), network.prefix()), shown);
             assert_eq!(shown.parse(), Ok(network));
+            let json = serde_json::to_value(network).unwrap();
+            assert_eq!(json, shown);
+            assert_eq!(serde_json::from_value::<Cidr>(json).unwrap(), network);
         }
         for text in [
             "",
@@ -145,6 +203,10 @@ mod tests {
         check("10.0.0.0/8", "10.255.0.1", true);
         check("10.0.0.0/8", "11.0.0.1", false);
         check("10.0.0.0/8", "fd00::1", false);
+        check("10.0.0.0/8", "::ffff:10.1.2.3", true);
+        check("10.1.2.3", "10.1.2.2", false);
+        check("10.1.2.3/31", "10.1.2.2", true);
+        check("0.0.0.0/0", "::1", false);
         check("0.0.0.0/0", "203.0.113.9", true);
         check("::/0", "2001:db8::1", true);
         check("2001:db8::/33", "2001:db8:8000::1", false);
