@@ -15,6 +15,7 @@ use swarmlet_core::model::{
 };
 use swarmlet_core::release::Counted;
 use swarmlet_core::usage::Traffic;
+use swarmlet_primitives::Backoff;
 use swarmlet_proto::v1;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -225,7 +226,7 @@ const FIRST_LOOK: Duration = Duration::from_secs(1);
 
 /// First and longest pause before offering a rejected table again. A killed balancer is back after half a second, and
 /// a longer pause would add to that.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Passes tables to the sink, and acknowledgements to the session and the worker.
 pub(crate) struct Router {
@@ -272,7 +273,7 @@ impl Router {
         let mut from_sink = self.sink.reports();
         let mut own = self.worker.local_endpoints();
         let mut offered = Offered::default();
-        let mut pause = RETRY.0;
+        let mut pause = RETRY.first;
         tokio::select! {
             () = stop.cancelled() => return,
             looked = tokio::time::timeout(FIRST_LOOK, own.wait_for(|own| own.complete)) => {
@@ -306,12 +307,12 @@ impl Router {
                     self.report(&mut from_sink, &offered, &kept, &reports).await;
                 }
                 () = tokio::time::sleep(pause), if offered.refused.is_some() => {
-                    pause = (pause * 2).min(RETRY.1);
+                    pause = RETRY.after(pause);
                     self.offer(&mut tables, &mut own, &mut offered).await;
                 }
             }
             if offered.refused.is_none() {
-                pause = RETRY.0;
+                pause = RETRY.first;
             }
         }
     }

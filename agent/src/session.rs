@@ -121,7 +121,7 @@ impl Session {
         let farewell = self.farewell.clone();
         // However this function ends, callers that wait for the farewell must continue.
         let _said = farewell.said.drop_guard();
-        let mut pause = BACKOFF.0;
+        let mut pause = BACKOFF.first;
         loop {
             let suspects = self.views.suspects.borrow().clone();
             let mut answered = false;
@@ -138,7 +138,7 @@ impl Session {
                     return;
                 }
                 if answered {
-                    pause = BACKOFF.0;
+                    pause = BACKOFF.first;
                     // The list of managers may have changed, and needs a new order.
                     break;
                 }
@@ -153,7 +153,7 @@ impl Session {
                 () = farewell.wanted.cancelled() => return,
                 () = sleep(jittered(pause, random())) => {}
             }
-            pause = (pause * 2).min(BACKOFF.1);
+            pause = BACKOFF.after(pause);
         }
     }
 

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
+use swarmlet_primitives::Backoff;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 use tokio::time::Instant;
@@ -35,7 +36,7 @@ use crate::{logging, pid_file};
 /// First and longest pause before the daemon is restarted. The first is short, because
 /// meanwhile the managers elect another leader. The longest keeps a daemon that cannot run
 /// from filling its log.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
+const PAUSE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 /// After running for this long, earlier failures of a daemon no longer count.
 const STABLE: Duration = Duration::from_secs(60);
@@ -163,9 +164,9 @@ impl Pauses {
         if lived >= STABLE {
             self.deaths = 0;
         }
-        let pause = PAUSE.0 * 2u32.saturating_pow(self.deaths.min(10));
+        let pause = PAUSE.delay(self.deaths);
         self.deaths = self.deaths.saturating_add(1);
-        pause.min(PAUSE.1)
+        pause
     }
 }
 
@@ -182,7 +183,7 @@ mod tests {
         for _ in 0..100 {
             pauses.after(young);
         }
-        assert_eq!(pauses.after(young), PAUSE.1);
-        assert_eq!(pauses.after(STABLE), PAUSE.0);
+        assert_eq!(pauses.after(young), PAUSE.longest);
+        assert_eq!(pauses.after(STABLE), PAUSE.first);
     }
 }

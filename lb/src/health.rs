@@ -14,6 +14,8 @@
 
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
+
 /// Number of consecutive successful connects that restore an ejected endpoint.
 const RISE: u32 = 2;
 /// Number of consecutive unanswered connects that eject an endpoint.
@@ -112,9 +114,7 @@ impl Health {
 /// so that the balancers of a cluster do not probe at the same time. The result
 /// is never below `min`.
 pub(crate) fn probe_delay(failures: u32, min: Duration, max: Duration, random: u64) -> Duration {
-    let full = min
-        .saturating_mul(1_u32.checked_shl(failures.min(16)).unwrap_or(1))
-        .min(max);
+    let full = Backoff::new(min, max).delay(failures);
     let thousandths = u32::try_from(random % 200).unwrap_or(0);
     (full - full * thousandths / 1000).max(min)
 }

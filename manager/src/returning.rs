@@ -11,6 +11,7 @@ use swarmlet_core::command::Command;
 use swarmlet_core::model::{Location, LostVolume, NodeId, NodeSpec, OperationKind};
 use swarmlet_core::restore::{NextReturn, next_return};
 use swarmlet_core::state::State;
+use swarmlet_primitives::Backoff;
 use swarmlet_proto::beat;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,7 @@ const ROUND: Duration = Duration::from_millis(500);
 const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
 
 /// The first and the longest pause after a failure. An attempt may download gigabytes before it finds the damage.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(900));
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(900));
 
 /// The last failure for each volume, on this manager.
 #[derive(Clone, Default)]
@@ -78,8 +79,8 @@ impl Failures {
 
     fn note(&self, state: &State, name: &str, reason: String) {
         let mut failures = self.current(state);
-        let longer = failures.get(name).map(|it| (it.pause * 2).min(PAUSE.1));
-        let (pause, at) = (longer.unwrap_or(PAUSE.0), Instant::now());
+        let longer = failures.get(name).map(|it| PAUSE.after(it.pause));
+        let (pause, at) = (longer.unwrap_or(PAUSE.first), Instant::now());
         failures.insert(
             name.to_owned(),
             Failure {

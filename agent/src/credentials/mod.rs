@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use swarmlet_core::model::{Role, Task, TaskId};
+use swarmlet_primitives::Backoff;
 use swarmlet_proto::bridge::CREDENTIALS_PATH;
 use swarmlet_proto::transport::{IdentityStore, channel};
 use swarmlet_proto::v1;
@@ -31,8 +32,8 @@ use shelf::{Holder, Shelf};
 const RENEW_EVERY: Duration = Duration::from_secs(15 * 60);
 /// Pause between two looks at the files.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The pause after a failure doubles up to this, because each attempt may be a denied call in the user's account.
-const LONGEST_RETRY: Duration = Duration::from_secs(120);
+/// The pause after a failure doubles, because each attempt may be a denied call in the user's account.
+const RETRY: Backoff = Backoff::new(PAUSE, Duration::from_secs(120));
 /// A manager may have to repeat its call to STS.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(15);
 const CONCURRENT_CALLS: usize = 8;
@@ -117,7 +118,7 @@ impl Credentials {
                 if alarm.note(self.renew().await).is_some() {
                     retry = PAUSE;
                 } else {
-                    retry = (retry * 2).min(LONGEST_RETRY);
+                    retry = RETRY.after(retry);
                     tokio::select! {
                         () = sleep(retry) => {}
                         Ok(()) = sessions.changed() => {}

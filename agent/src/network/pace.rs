@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
 use tokio::time::Instant;
 
 /// Shortest and longest time between two reports. Each report goes through the managers' log to every node, so a
 /// program that opens and closes ports all the time is reported ever more rarely.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The time of the last report, and the shortest time until the next one.
 #[derive(Debug, Default)]
@@ -17,8 +18,8 @@ impl Pace {
     pub(super) fn admits(&mut self, now: Instant) -> bool {
         let pause = match self.0.map(|(at, pause)| (now.duration_since(at), pause)) {
             Some((since, pause)) if since < pause => return false,
-            Some((since, pause)) if since < pause * 2 => (pause * 2).min(PAUSE.1),
-            _ => PAUSE.0,
+            Some((since, pause)) if since < pause * 2 => PAUSE.after(pause),
+            _ => PAUSE.first,
         };
         self.0 = Some((now, pause));
         true

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use socket2::SockRef;
 use swarmlet_core::model::Probed;
+use swarmlet_primitives::Backoff;
 use tokio::net::TcpSocket;
 use tokio::time::{Instant, timeout};
 
@@ -29,7 +30,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 const MAX_CONNECTS: usize = 64;
 
 /// First and longest pause after a failed connect. A socket that appears in the list is tried at once.
-const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
 
 /// Pause between connects to a port that answers but is not in the list.
 const CONFIRM: Duration = Duration::from_secs(10);
@@ -125,7 +126,7 @@ impl Prober {
                 .any(|probed| probed.intermittent.contains(&target.port)),
             refused_since: None,
             next_try: now,
-            pause: RETRY.0,
+            pause: RETRY.first,
         };
         let ports: Vec<Port> = targets.iter().map(port).collect();
         let has_answered = ports.iter().any(|port| port.is_fine() || port.has_closed);
@@ -224,7 +225,7 @@ impl Prober {
             let is_listed = listed.iter().any(|one| port.target.is_served_by(one));
             if std::mem::replace(&mut port.is_listed, is_listed) != is_listed {
                 port.next_try = port.next_try.min(now);
-                port.pause = RETRY.0;
+                port.pause = RETRY.first;
             }
             if port.next_try <= now && !(is_listed && port.is_fine()) {
                 due.push(index);
@@ -259,7 +260,7 @@ impl Port {
                 self.opened_at = Some(now);
             }
             self.refused_since = None;
-            self.pause = RETRY.0;
+            self.pause = RETRY.first;
             self.next_try = now + CONFIRM;
             return;
         };
@@ -272,7 +273,7 @@ impl Port {
             self.answers = Some(false);
         }
         self.next_try = now + self.pause;
-        self.pause = (self.pause * 2).min(RETRY.1);
+        self.pause = RETRY.after(self.pause);
     }
 }
 

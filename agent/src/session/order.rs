@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
+
 /// First and longest pause between two attempts. A new leader is elected within two seconds, and a longer pause would
 /// only keep the node unknown.
-pub(super) const BACKOFF: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(2));
+pub(super) const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// Returns the managers in the order in which they are tried. The manager on this node comes first, because it needs
 /// no network. The others follow from a random position, so that agents are spread over the managers.
@@ -69,6 +71,6 @@ mod tests {
                 "{pause:?}"
             );
         }
-        assert_ne!(jittered(BACKOFF.0, 1), jittered(BACKOFF.0, 500));
+        assert_ne!(jittered(BACKOFF.first, 1), jittered(BACKOFF.first, 500));
     }
 }

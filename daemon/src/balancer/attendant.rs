@@ -15,6 +15,7 @@ use std::time::Duration;
 use swarmlet_lb::control::ClientError;
 use swarmlet_lb::status::{Status, Summary};
 use swarmlet_lb::table::Table;
+use swarmlet_primitives::Backoff;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::sleep;
 
@@ -25,7 +26,7 @@ use crate::network::Generation;
 
 /// First and longest pause before connecting again. The first one is short, because the connection usually
 /// ends with the process.
-const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
 /// Interval for reading the counters of a balancer that sends no events. Drained endpoints and the
 /// balancer's end, which matter to others, arrive as events.
@@ -86,7 +87,7 @@ impl Attendant {
             changed,
             had: table.clone(),
             next: None,
-            pause: RETRY.0,
+            pause: RETRY.first,
         };
         if let Some(table) = table {
             attendant.expect(table);
@@ -149,7 +150,7 @@ impl Attendant {
     /// Looks for the process after a pause. Carries out orders meanwhile, as far as this is possible.
     async fn look(&mut self) -> Result<std::io::Result<Found>, End> {
         let (pause, control) = (self.pause, self.process.control.clone());
-        self.pause = (pause * 2).min(RETRY.1);
+        self.pause = RETRY.after(pause);
         let looking = async {
             sleep(pause).await;
             look_at(&control).await
@@ -237,7 +238,7 @@ impl Attendant {
     }
 
     fn note_summary(&mut self, summary: Summary) {
-        self.pause = RETRY.0;
+        self.pause = RETRY.first;
         let before = self.report.send_replace(Report {
             summary,
             is_silent: false,

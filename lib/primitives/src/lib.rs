@@ -1,7 +1,9 @@
-//! Small value types that both the cluster's model and the balancer need.
+//! Small value types that several crates need.
 //!
 //! Like `core`, this crate has no I/O, clock or random source. It must not know any other crate of the workspace.
 
+mod backoff;
 mod cidr;
 
+pub use backoff::Backoff;
 pub use cidr::{Cidr, InvalidCidr, is_public};

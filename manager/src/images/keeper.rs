@@ -8,6 +8,7 @@ use std::time::Duration;
 use swarmlet_core::images;
 use swarmlet_core::model::{Digest, NodeId};
 use swarmlet_core::state::State;
+use swarmlet_primitives::Backoff;
 use swarmlet_proto::beat;
 use swarmlet_proto::v1;
 use swarmlet_proto::v1::blob_request::Kind;
@@ -158,7 +159,7 @@ impl ImageStore {
         let mut before = std::mem::take(chores);
         for digest in images::lacking(state) {
             let mut chore = before.remove(&digest).unwrap_or_else(Chore::new);
-            let pause = (SETTLE * (1 << chore.attempts.min(8))).min(MAX_PAUSE);
+            let pause = Backoff::new(SETTLE, MAX_PAUSE).delay(chore.attempts);
             if let Some(blob) = state.blob(&digest)
                 && chore.is_due(pause)
                 && running < MAX_COPIES

@@ -10,6 +10,7 @@ use swarmlet_aws::store::Store;
 use swarmlet_core::images::{self, backups};
 use swarmlet_core::model::{Blob, BlobCopy, Digest, Location, OperationKind, SavedBlobs};
 use swarmlet_core::state::State;
+use swarmlet_primitives::Backoff;
 use swarmlet_proto::beat;
 use swarmlet_proto::blobs::encode;
 use swarmlet_proto::bulk::Link;
@@ -26,7 +27,7 @@ use crate::notifier;
 const ROUND: Duration = Duration::from_millis(500);
 
 /// The first and the longest pause after a failure. An attempt may download gigabytes before it finds the damage.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// Users hear of a blob after this many failures. A node that has just started may refuse the first attempts.
 const REPORTED: u32 = 3;
@@ -206,7 +207,7 @@ impl ImageStore {
         let setback = Setback {
             reason: reason.clone(),
             count: before + 1,
-            retry_at: Instant::now() + (PAUSE.0 * (1 << before.min(10))).min(PAUSE.1),
+            retry_at: Instant::now() + PAUSE.delay(before),
         };
         self.memory().setbacks.insert(origin(blob), setback);
         if before + 1 == REPORTED && backups::blobs_in_use(state).contains(&blob.digest) {

@@ -43,6 +43,7 @@ pub(crate) mod volatile;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use swarmlet_primitives::Backoff;
 use tokio::time::{sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -66,11 +67,8 @@ const MAX_WAIT: Duration = Duration::from_millis(250);
 /// Minimum time between two rounds. Changes that arrive close together are handled in one round.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 
-/// First pause after a round that failed or was rejected. Each further pause doubles, up to [`LAST_BACK_OFF`].
-const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
-
-/// Longest pause of that kind. A leader that regains its quorum should notice soon.
-const LAST_BACK_OFF: Duration = Duration::from_secs(1);
+/// The delays after rounds that failed or were rejected. A leader that regains its quorum should notice soon.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 pub(crate) async fn run(
     raft: Raft,
@@ -100,7 +98,7 @@ pub(crate) async fn run(
 
 /// Makes decisions for as long as this manager leads.
 async fn lead(raft: &Raft, volatile: &VolatileState, features: &'static [Feature]) {
-    let mut back_off = BackOff::default();
+    let mut back_off = RetryDelay::default();
     // Entries of earlier leaders may be committed but not applied yet. Deciding before they are applied would place
     // tasks a second time.
     while let Err(error) = raft.linearizable().await {
@@ -302,20 +300,17 @@ fn log_problems(node: &Node, now: &[Problem]) {
 
 /// Pauses that double.
 #[derive(Debug, Default)]
-struct BackOff {
+struct RetryDelay {
     last: Option<Duration>,
 }
 
-impl BackOff {
+impl RetryDelay {
     fn reset(&mut self) {
         self.last = None;
     }
 
     async fn pause(&mut self) {
-        let next = self
-            .last
-            .map_or(FIRST_BACK_OFF, |last| last * 2)
-            .min(LAST_BACK_OFF);
+        let next = self.last.map_or(RETRY.first, |last| RETRY.after(last));
         self.last = Some(next);
         sleep(next).await;
     }

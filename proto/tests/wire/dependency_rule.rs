@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// A crate's folder and the crates of the workspace that it may depend on.
 const ALLOWED: [(&str, &[&str]); 22] = [
     ("lib/primitives", &[]),
-    ("core", &["primitives"]),
+    ("core", &[]),
     ("proto", &["core"]),
     ("proto/codegen", &["core"]),
     ("lib/archive", &[]),
@@ -30,7 +30,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
             "core", "archive", "proto", "registry", "aws", "builder", "netlink",
         ],
     ),
-    ("lb", &["netlink", "primitives"]),
+    ("lb", &["netlink"]),
     ("network/bpf", &[]),
     ("network/kernel-path", &["bpf", "netlink"]),
     ("network", &["core", "proto", "lb", "bpf", "netlink"]),
@@ -72,6 +72,9 @@ const ALLOWED: [(&str, &[&str]); 22] = [
     ),
 ];
 
+/// Every crate may depend on these.
+const FOR_ALL: [&str; 1] = ["primitives"];
+
 /// Tests and benchmarks of the whole stand above all crates, and nothing depends on them.
 const TOP: [&str; 2] = ["integration-tests", "integration-tests/bench"];
 
@@ -97,7 +100,7 @@ fn dependencies_point_one_way() {
     for (name, allowed) in ALLOWED {
         for dependency in &found[name] {
             assert!(
-                allowed.contains(&dependency.as_str()),
+                allowed.contains(&dependency.as_str()) || FOR_ALL.contains(&dependency.as_str()),
                 "{name} depends on {dependency}, but may depend on {allowed:?} only"
             );
         }

@@ -37,6 +37,7 @@ use swarmlet_aws::{
     AwsError, Client as Aws, ClusterName, ClusterRecord, Metadata, RecordedManager,
 };
 use swarmlet_core::model::{Availability, AwsTrust, ClusterSpec, NoticeKind};
+use swarmlet_primitives::Backoff;
 use swarmlet_proto::token::{JoinToken, ca_digest};
 use swarmlet_proto::v1;
 use tokio::time::{Instant, sleep};
@@ -51,7 +52,7 @@ use crate::values::shown_duration;
 use crate::waiting::Wait;
 
 /// The first and the longest pause. Managers block a host after ten refusals in a minute.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 
 /// A group with this hook counts an instance only once it has joined. Otherwise, a refresh with broken user data would
 /// replace all managers by empty hosts.
@@ -105,7 +106,7 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
         has_asked: false,
     };
     let _wait = Wait::at_most(args.wait_timeout, format!("the cluster {name}"));
-    let (begun, mut pause, mut told) = (Instant::now(), PAUSE.0, String::new());
+    let (begun, mut pause, mut told) = (Instant::now(), PAUSE.first, String::new());
     loop {
         let reason = match joiner.attempt().await {
             Ok(verb) => {
@@ -132,7 +133,7 @@ pub(in crate::host) async fn run(name: &ClusterName, args: &JoinArgs, socket: &P
             told = reason;
         }
         sleep(pause).await;
-        pause = (pause * 2).min(PAUSE.1);
+        pause = PAUSE.after(pause);
     }
 }
 
@@ -144,7 +145,7 @@ async fn insist(limit: Duration, attempt: impl AsyncFn() -> Result<()>) -> Resul
             Err(error) if Instant::now() < end => wait.is_for(format!("backups: {error:#}")),
             result => return result,
         }
-        sleep(PAUSE.1).await;
+        sleep(PAUSE.longest).await;
     }
 }
 
@@ -263,14 +264,14 @@ impl Joiner<'_> {
             }
         };
         let _wait = Wait::at_most(
-            PAUSE.1 * HOOK_ATTEMPTS,
+            PAUSE.longest * HOOK_ATTEMPTS,
             format!("the lifecycle hook {LAUNCH_HOOK}"),
         );
         for _ in 1..HOOK_ATTEMPTS {
             match attempt().await {
                 Ok(true) => return Ok(()),
                 Err(error) if !error.is_transient() => return Err(error.into()),
-                _ => sleep(PAUSE.1).await,
+                _ => sleep(PAUSE.longest).await,
             }
         }
         attempt()

@@ -38,6 +38,8 @@ mod time_of_day;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
+
 use crate::command::Command;
 use crate::model::{
     BackupFailure, BackupMethod, BackupSchedule, GoodBackup, InvalidSpec, Location, Part,
@@ -107,8 +109,7 @@ pub fn due(state: &State, now: Timestamp) -> Option<Due> {
     }
     let open = schedule.open?;
     let failure = schedule.last_failure.as_ref().filter(|it| it.set == open);
-    let factor = 2_u32.saturating_pow(schedule.failures.saturating_sub(1));
-    let pause = FIRST_PAUSE.saturating_mul(factor);
+    let pause = Backoff::new(FIRST_PAUSE, Duration::MAX).delay(schedule.failures.saturating_sub(1));
     let is_ready = failure.is_none_or(|failure| now >= failure.at.after(pause));
     is_ready.then_some(Due::Continue(open))
 }

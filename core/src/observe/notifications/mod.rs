@@ -41,6 +41,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
+
 use crate::disk_space::FullDisks;
 use crate::events::Event;
 use crate::findings::{
@@ -72,7 +74,7 @@ pub const BURST: u32 = 10;
 /// The distance between further messages.
 pub const PACE: Duration = Duration::from_secs(300);
 /// The first and the longest pause between attempts. The first is longer than an attempt may take.
-const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+const RETRY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 /// These attempts cover about an hour.
 pub const MAX_ATTEMPTS: u32 = 12;
 /// More would not be read.
@@ -233,8 +235,7 @@ fn sustains(finding: &Finding, incident: &Incident) -> bool {
 
 /// How long a change of an object that has recovered waits for its message.
 fn pause(incident: &Incident) -> Duration {
-    let factor = 2_u32.saturating_pow(incident.recoveries.saturating_sub(1));
-    SETTLE.saturating_mul(factor).min(QUIET)
+    Backoff::new(SETTLE, QUIET).delay(incident.recoveries.saturating_sub(1))
 }
 
 /// Returns `false` if there is no room.
@@ -315,8 +316,7 @@ pub fn begin(notifier: &mut Notifier, now: Timestamp) -> Option<Message> {
         incidents.extend((incident.untold > 0).then(|| incident.clone()));
         resolved.extend(has_ended(incident, soon).then(|| incident.clone()));
     }
-    let pause = RETRY.0.saturating_mul(1 << notifier.attempts.min(16));
-    notifier.retry_at = now.after(pause.min(RETRY.1));
+    notifier.retry_at = now.after(RETRY.delay(notifier.attempts));
     notifier.attempts = notifier.attempts.saturating_add(1);
     let lost = notifier.lost;
     Some(Message {

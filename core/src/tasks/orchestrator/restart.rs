@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
+
 use super::Pass;
 use crate::command::NewTask;
 use crate::decision::{self, Effect};
@@ -204,9 +206,7 @@ pub(super) fn back_off(failures: u32, random: &mut Random) -> Duration {
     let Some(doublings) = failures.checked_sub(1) else {
         return Duration::ZERO;
     };
-    let pause = FIRST_PAUSE
-        .saturating_mul(1u32.checked_shl(doublings).unwrap_or(u32::MAX))
-        .min(LONGEST_PAUSE);
+    let pause = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).delay(doublings);
     let quarter_ms = u64::try_from(pause.as_millis() / 4).unwrap_or(u64::MAX);
     pause + Duration::from_millis(random.below(quarter_ms))
 }

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use swarmlet_primitives::Backoff;
+
 use crate::model::{AcmeFailure, Certificate, Content, IssuedCertificate, Timestamp, cut};
 use crate::random::tie;
 
@@ -14,7 +16,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const AFTER_REFUSAL: [u32; 6] = [1, 5, 15, 45, 120, 360];
 
 /// The first and the longest pause after an interruption, which counts against no limit.
-const AFTER_INTERRUPTION: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
+const AFTER_INTERRUPTION: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
 
 /// The longest pause that an authority can ask for. A wrong value must not prevent a renewal for good.
 const LONGEST_PAUSE: Duration = Duration::from_secs(24 * 3600);
@@ -138,9 +140,8 @@ impl AcmeFailure {
     }
 
     fn interrupted(&mut self, asked: Duration) -> Duration {
-        let (first, longest) = AFTER_INTERRUPTION;
-        let own = first.saturating_mul(2_u32.saturating_pow(self.interruptions));
+        let own = AFTER_INTERRUPTION.delay(self.interruptions);
         self.interruptions = self.interruptions.saturating_add(1);
-        own.min(longest).max(asked.min(LONGEST_PAUSE))
+        own.max(asked.min(LONGEST_PAUSE))
     }
 }
