@@ -5,7 +5,7 @@ use swarmlet_core::model::Timestamp;
 use swarmlet_proto::v1;
 
 use super::Row;
-use super::balancer::bytes;
+use super::bytes;
 
 /// One backup set.
 #[derive(Debug, Serialize)]

@@ -12,6 +12,7 @@ use swarmlet_lb::status::{
     ConnectTimes, EndpointCondition, EndpointStatus, ListenerStatus, NetworkOutlier,
     RemovedEndpoint, Status, Traffic,
 };
+use swarmlet_primitives::byte_size::decimal as bytes;
 
 use super::{ago, columns};
 use crate::values::shown_duration;
@@ -281,23 +282,6 @@ fn row(first: [String; 5], traffic: &Traffic, times: &ConnectTimes) -> Vec<Strin
 
 fn since(then_ms: u64, now: Timestamp) -> String {
     ago(Duration::from_millis(now.0.saturating_sub(then_ms))).to_lowercase()
-}
-
-/// At most three digits, in powers of 1000, like Docker.
-pub(crate) fn bytes(count: u64) -> String {
-    const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    let mut unit = 0;
-    let mut scale: u64 = 1;
-    while count / scale >= 1000 && unit + 1 < UNITS.len() {
-        scale *= 1000;
-        unit += 1;
-    }
-    let whole = count / scale;
-    if unit == 0 || whole >= 100 {
-        return format!("{whole}{}", UNITS[unit]);
-    }
-    let tenths = count % scale * 10 / scale;
-    format!("{whole}.{tenths}{}", UNITS[unit])
 }
 
 /// A connect time: `250us`, `2.5ms` or `1s`.

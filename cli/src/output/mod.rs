@@ -45,7 +45,7 @@ use crate::template::{self, Template};
 pub(crate) use backup_set::BackupRow;
 #[cfg(target_os = "linux")]
 pub(crate) use balancer::kernel_listener;
-pub(crate) use balancer::{balancers, balancers_json, bytes, short_time};
+pub(crate) use balancer::{balancers, balancers_json, short_time};
 pub(crate) use certificate::{CertificateRow, certificate_rows, urls};
 pub(crate) use columns::columns;
 pub(crate) use event::{event_json, event_line, event_text};
@@ -63,6 +63,7 @@ pub(crate) use route::route_rows;
 pub(crate) use service::{autoscaling, pretty_service, service_list, service_rows};
 pub(crate) use stack::{DeploymentRow, StackRow};
 pub(crate) use swarmlet_core::moment::ago;
+pub(crate) use swarmlet_primitives::byte_size::decimal as bytes;
 pub(crate) use task::{IdLength, TaskRow, long_errors, tasks_by_slot};
 pub(crate) use volume::{ShownVolume, VolumeUsers};
 pub(crate) use volume_copy::volume_copies;

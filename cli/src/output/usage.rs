@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 use swarmlet_core::model::{Node, Resources, Task};
+pub(crate) use swarmlet_primitives::byte_size::binary as memory;
 use swarmlet_proto::v1;
 
 use super::{Row, natural};
@@ -69,15 +70,6 @@ pub(crate) fn rows<'a>(
 /// In the unit of `--limit-cpu`.
 pub(crate) fn cores(nano_cpus: u64) -> String {
     format!("{:.2}", nano_cpus as f64 / 1e9)
-}
-
-/// In the units of `--limit-memory`.
-pub(crate) fn memory(bytes: u64) -> String {
-    match bytes as f64 / f64::from(1 << 20) {
-        mebibytes @ ..10.0 => format!("{mebibytes:.1}MiB"),
-        mebibytes @ ..1024.0 => format!("{mebibytes:.0}MiB"),
-        mebibytes => format!("{:.1}GiB", mebibytes / 1024.0),
-    }
 }
 
 /// A dash for a value that is not known.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use serde::Serialize;
+use swarmlet_primitives::byte_size;
 
 use super::id::NodeId;
 use super::time::Timestamp;
@@ -236,8 +237,8 @@ impl ProblemKind {
                 ..
             } => format!(
                 "the disk with {path} on {at} is full: {} of {} are free, so new tasks avoid this node",
-                size(*free_bytes),
-                size(*total_bytes)
+                byte_size::binary(*free_bytes),
+                byte_size::binary(*total_bytes)
             ),
             Self::Engine { reason } => {
                 format!("the container engine of {at} is unavailable: {reason}")
@@ -272,8 +273,8 @@ impl ProblemKind {
         format!(
             "the disk with {kind}{source} is {} % full: {} of {} are free",
             100 - free.min(100),
-            size(free_bytes),
-            size(total_bytes)
+            byte_size::binary(free_bytes),
+            byte_size::binary(total_bytes)
         )
     }
 
@@ -401,16 +402,6 @@ fn list(items: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// Formats a number of bytes for people.
-fn size(bytes: u64) -> String {
-    const MIB: u64 = 1 << 20;
-    if bytes >= 10 << 30 {
-        format!("{} GiB", bytes >> 30)
-    } else {
-        format!("{} MiB", bytes / MIB)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -476,7 +467,7 @@ mod tests {
                 free_bytes: 12 << 20,
                 total_bytes: 20 << 30,
             },
-            "the disk with /var/lib/docker on host2 (10.0.0.2) is full: 12 MiB of 20 GiB are free, \
+            "the disk with /var/lib/docker on host2 (10.0.0.2) is full: 12MiB of 20.0GiB are free, \
              so new tasks avoid this node; free up disk space (`docker system prune` removes unused data): otherwise containers \
              do not start",
         );

@@ -3,6 +3,7 @@
 //! Like `core`, this crate has no I/O, clock or random source. It must not know any other crate of the workspace.
 
 mod backoff;
+pub mod byte_size;
 mod cidr;
 
 pub use backoff::Backoff;

@@ -29,6 +29,7 @@ use swarmlet_archive::sealed::Key;
 use swarmlet_core::model::{Node, NodeId};
 use swarmlet_core::operations::Refused;
 use swarmlet_core::state::State;
+use swarmlet_primitives::byte_size::decimal as size;
 use swarmlet_proto::bulk::Outlet;
 use swarmlet_proto::v1;
 use tokio_util::sync::CancellationToken;
@@ -172,16 +173,6 @@ fn named_node<'a>(state: &'a State, name: &str) -> Result<&'a Node> {
 fn planned(node: Option<&NodeId>) -> Result<NodeId> {
     node.cloned()
         .ok_or_else(|| failed("the operation has no node"))
-}
-
-/// A size as people read it.
-fn size(bytes: u64) -> String {
-    match bytes {
-        0..1_000 => format!("{bytes} B"),
-        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
-    }
 }
 
 fn seconds(duration: Duration) -> String {

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use swarmlet_primitives::byte_size;
+
 use super::HIDDEN;
 use crate::model::settings::Value;
 use crate::model::{
@@ -100,11 +102,8 @@ pub(super) fn cpus(nano_cpus: u64) -> Option<String> {
     (nano_cpus != 0).then(|| exact.trim_end_matches('0').trim_end_matches('.').to_owned())
 }
 
-/// An amount in the largest unit that divides it.
 pub(super) fn bytes(amount: u64) -> Option<String> {
-    let mut units = [(30, "GiB"), (20, "MiB"), (10, "KiB"), (0, "B")].into_iter();
-    let (bits, unit) = units.find(|(bits, _)| amount.trailing_zeros() >= *bits)?;
-    (amount != 0).then(|| format!("{}{unit}", amount >> bits))
+    (amount != 0).then(|| byte_size::exact(amount))
 }
 
 pub(super) fn port(range: &PublishedRange<'_>) -> String {
